@@ -84,6 +84,7 @@ nav:
       - docs/watches.md
       - Service mesh:
           - docs/mesh/index.md
+          - docs/mesh/python.md
           - docs/mesh/envoy.md
           - docs/mesh/bootstrap.md
           - docs/mesh/kubernetes.md

@@ -176,7 +176,7 @@ class LocalState:
         self.node_in_sync = False
         self.on_service_added: Callable[[str], object] = lambda id: None
         self.service_changed: Callable[[str], object] = lambda id: None
-        self.on_service_removed: Callable[[], object] = lambda: None
+        self.on_service_removed: Callable[[NodeService], object] = lambda service: None
         self._sends_at_once = False
         self.initial_statuses: dict[str, str] = {}
         self._on_status_kept: Callable[[str], object] = lambda id: None
@@ -229,7 +229,7 @@ class LocalState:
             entry.deleted, entry.in_sync = True, False
             self.service_changed(id)
             self._notify(id)
-            self.on_service_removed()
+            self.on_service_removed(entry.service)
 
     def add_check(self, check: HealthCheck, now: float, token: str = "", configured: bool = False) -> None:
         """Add or replace a check. An identical one is not sent to the catalog again."""

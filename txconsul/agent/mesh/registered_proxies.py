@@ -4,6 +4,8 @@ its certificate nor for its queries. At a client agent, the data is in the agent
 
 While Envoy is connected, its stream runs these queries. At other times they run here, with the last token of Envoy or
 of the built-in proxy. If there is none, or it is refused, they run with the token of the registration.
+
+A native service needs the data of a built-in proxy. It counts as one that has the token of its registration.
 """
 
 from __future__ import annotations
@@ -114,7 +116,11 @@ class RegisteredProxies(Service):
 
     def _is_kept(self, id: str) -> bool:
         service = self._local.service(id)
-        return bool(self.running) and service is not None and service.kind in KINDS
+        return bool(self.running) and service is not None and (service.kind in KINDS or self._is_native(id))
+
+    def _is_native(self, id: str) -> bool:
+        service = self._local.service(id)
+        return service is not None and service.connect.native
 
     def _review_all(self) -> None:
         for id in dict.fromkeys([*self._local.services, *self._running]):
@@ -130,7 +136,11 @@ class RegisteredProxies(Service):
             for queries in self._streams[id]:
                 queries.forget_cached()
                 self._last_tokens[id] = (queries.token, False)
-        if is_kept and id not in self._streams and (self._serves_envoys or id in self._last_tokens):
+        if (
+            is_kept
+            and id not in self._streams
+            and (self._serves_envoys or id in self._last_tokens or self._is_native(id))
+        ):
             if id not in self._running:
                 tokens = partial(self._tokens_of, id)
                 self._running[id] = _ProxyQueries(id, tokens, self.watches, self._rate, self._entrance)
@@ -143,6 +153,8 @@ class RegisteredProxies(Service):
         last = self._last_tokens.get(id)
         own = registration_token(self._local.services[id], self._tokens) if self._sources.uses_tokens else ""
         self._proxy_tokens.add(id, own, "registration")
+        if self._local.services[id].service.kind not in KINDS:
+            return [(own, True)]
         return [(own, False)] if last is None else [last, (own, last[1])]
 
 

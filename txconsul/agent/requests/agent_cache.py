@@ -49,6 +49,7 @@ from txconsul.errors import (
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
+from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions, ReadRequest
 from txconsul.sized_cache import Budget
@@ -210,6 +211,8 @@ class AgentCache:
             key = (*key[:3], next(self._numbers))  # caches are off, so no other request shares the entry
         elif fallback_after is None and (is_for_dns or context.source == intentions.AUTHORIZE_SOURCE):
             self._keep(key[:3], request, is_for_dns)
+        elif type(request) is ServiceSpecificRequest and request.connect and not is_for_proxy:
+            self._keep_upstream(key[:3])
         cached = self._core.ask(
             key,
             kind,
@@ -330,6 +333,11 @@ class AgentCache:
             responses = self._stored.responses
             if responses.add_dns_request(key) if is_for_dns else responses.add_authorization(key, request):
                 self._store_present(key)
+
+    def _keep_upstream(self, key: ResponseKey) -> None:
+        """Store the instances in the mesh that a native service reads."""
+        if self._stored is not None and self._stored.responses.add_upstream(key):
+            self._store_present(key)
 
     def _store_present(self, key: Hashable) -> None:
         """Fetch a response again that came before it was known to be needed, so that it is stored."""

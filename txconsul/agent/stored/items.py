@@ -29,6 +29,7 @@ from txconsul.driver import Alarm
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.catalog.services import NodeService
 from txconsul.steps import Steps
 
 #: Seconds between two notes of the contact with a server.
@@ -42,6 +43,8 @@ SERVERS_MAX = 64
 #: The most bytes of all items together.
 BYTES_MAX = 128 << 20
 
+#: The owner of items whose native service has deregistered itself. No service has this ID.
+_RESTARTING = ""
 _CONTACT = "contact"
 _CONTACT_FILE = file_name(_CONTACT, "")
 
@@ -116,6 +119,8 @@ class StoredItems(Service):
         self._changed_before_load: set[str] = set()
         self._lazy: LazyWrites[StoredItem] = LazyWrites(clock, self._items.__contains__, self._write_encoded)
         self._is_registered: Callable[[str], bool] | None = None
+        #: The owners that are not registered, but keep their items until the next contact with a server.
+        self._restarting = {_RESTARTING}
         self._cluster: ClusterMarks | None = None
         #: The last contact with a server: by the time of day, by the reactor's clock, and as the disk has it.
         self._contact_utc, self._contact_at, self._noted_utc = -inf, -inf, -inf
@@ -413,6 +418,9 @@ class StoredItems(Service):
         """
         if not self.is_enabled or not self.running:
             return
+        if self._restarting:
+            self._restarting.clear()
+            self._owner_alarm.start(0.0)
         self.has_contact, is_late = True, self.max_age < self.age() < inf
         before, self._contact_utc, self._contact_at = self._contact_utc, self._now_utc(), self._clock.seconds()
         if self._queue is not None and self._contact_utc < before - CLOCK_ERROR_SECONDS:
@@ -467,18 +475,29 @@ class StoredItems(Service):
         self._is_registered = is_registered
         self._delete_ownerless()
 
-    def on_service_removed(self) -> None:
+    def on_service_removed(self, service: NodeService) -> None:
         """
         Schedule the deletion of the items that only deregistered services need. The deletion waits for the next turn of
         the reactor, because a service that is being replaced is registered again at once.
+
+        A native service deregisters at each restart of its program. Its items stay until a server responds, since
+        during an outage it could not get them again.
         """
         if self.running and self.is_enabled:
+            if service.connect.native:
+                self._restarting.add(service.id)
             self._owner_alarm.start(0.0)
 
     def _delete_ownerless(self) -> None:
         if (is_registered := self._is_registered) is not None:
+            restarting, self._restarting = self._restarting, set()
             for item in [*self._items.values(), *self._lazy]:
-                if item.owners and not any(map(is_registered, item.owners)):
+                if not item.owners or any(map(is_registered, item.owners)):
+                    continue
+                if item.owners & (restarting | self._restarting):
+                    self._restarting.add(_RESTARTING)
+                    self.set_owners(item.kind, item.key, [_RESTARTING])
+                else:
                     self.delete(item.kind, item.key)
             for callback in self.on_services_removed:
                 callback()

@@ -189,6 +189,10 @@ class ItemOwners(Service):
         """Return the IDs of the local services that use a token."""
         return self._find("token", token)
 
+    def natives_of_token(self, token: str) -> set[str]:
+        """Return the IDs of the local native services that were registered with a token."""
+        return self._find("native", token)
+
     def of_name(self, name: str) -> set[str]:
         """Return the IDs of the local services called C{name}, and of their sidecars."""
         return self._find("name", name)
@@ -216,6 +220,8 @@ class ItemOwners(Service):
         entry = self._local.services[id]
         yield "name", entry.service.proxy.destination_service_name or entry.service.service
         yield "kind", entry.service.kind
+        if entry.service.connect.native:
+            yield "native", entry.token
         for name in self._linked.get(id, ()):
             yield "link", name
         for token in (entry.token, *self._used.get(id, ())):

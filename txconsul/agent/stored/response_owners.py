@@ -24,6 +24,10 @@ class ResponseOwners:
         """Return the IDs of the local services that have read a cached response."""
         return self._owners.get(key) or frozenset()
 
+    def count(self, service_id: str, token: str) -> int:
+        """Return how many responses a local service has read with a token."""
+        return len(self._keys.get(service_id, {}).get(token, ()))
+
     def add(self, service_id: str, key: ResponseKey) -> set[ResponseKey]:
         """
         Record that the local service C{service_id} has read the cached response C{key}, and therefore needs it.

@@ -40,6 +40,8 @@ from txconsul.records.query import ReadRequest
 
 #: The most responses for DNS. Beyond that, the one that was requested longest ago is deleted.
 DNS_RESPONSES_MAX = 1000
+#: The most responses for a native service, which does not declare its upstreams. Further ones are only cached.
+NATIVE_RESPONSES_MAX = 100
 
 #: The kinds of items: for the mesh, and for DNS.
 MESH, DNS = "response", "dns"
@@ -160,6 +162,18 @@ class StoredResponses:
         for service_id in sorted(self._services.of_name(request.match.entries[0].name)):
             self._services.add_token(service_id, key[2])
             is_needed |= self.add_owner(service_id, key)
+        return is_needed
+
+    def add_upstream(self, key: ResponseKey) -> bool:
+        """
+        Record that the native services with the token of C{key} need this list of instances in the mesh.
+
+        @return: True if the list is not on disk yet. The caller must then fetch it again.
+        """
+        is_needed = False
+        for service_id in sorted(self._services.natives_of_token(key[2]) - self._owners.of(key)):
+            if self._owners.count(service_id, key[2]) < NATIVE_RESPONSES_MAX:
+                is_needed |= self.add_owner(service_id, key)
         return is_needed
 
     def _set_owners(self, key: ResponseKey, without: str = "") -> bool:

@@ -8,6 +8,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import (
     IAddress,
     IHandshakeListener,
+    ILoggingContext,
     IProtocol,
     IProtocolFactory,
     IReactorTime,
@@ -40,7 +41,7 @@ class IMeshTransport(ITransport):
     caller_datacenter: str = Attribute("The datacenter of that service.")
 
 
-@implementer(IProtocolFactory)
+@implementer(IProtocolFactory, ILoggingContext)
 class AcceptingFactory(FactoryWrapper):
     """Passes the connections that the intentions allow to another factory."""
 

@@ -35,14 +35,14 @@ class MeshIdentity(MeshCredentials, Service):
         """
         super().__init__(service)
         self.incoming: RenewableOptions | None = None
-        self._proxy_id = proxy_id
+        self.proxy_id = proxy_id
         self._on_change = on_change
         self._agent = agent
         self._watches: list[Deferred[None]] = []
 
     def startService(self) -> None:
         super().startService()
-        for plan in [*self._plans(self._proxy_id), self.requirements.intentions_plan()]:
+        for plan in [*self._plans(self.proxy_id), self.requirements.intentions_plan()]:
             deferred = Deferred.fromCoroutine(self._agent.follow(plan, partial(self._on_response, plan)))
             self._watches.append(deferred.addErrback(self._on_watch_failure))
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from txconsul.client.connection import Connection, is_filtered
-from txconsul.client.errors import Refused
+from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import ReadOptions
 from txconsul.client.services import Instance
@@ -14,6 +15,9 @@ from txconsul.client.watch import Watch
 from txconsul.codec.apipath import api_path
 from txconsul.net.http.response import Response
 from txconsul.watches.plan import Plan
+
+#: Seconds for a server to confirm the first response of the agent's cache.
+CONFIRM_SECONDS = 1.0
 
 
 class MeshInstances(Part[Asynchronous]):
@@ -30,6 +34,11 @@ class MeshInstances(Part[Asynchronous]):
     async def healthy(self) -> list[Instance]:
         """Read the instances."""
         response = await self._options.read(self._connection, self._plan.path, self._plan.params, allowed=(403,))
+        if response.headers.get("x-cache") == "MISS":  # Consul fills its cache from a snapshot that may be 10 s old
+            params = {**self._plan.params, **self._options.params}
+            params.pop("cached", None)
+            with suppress(ClientError):
+                response = await self._connection.request("GET", self._plan.path, params, timeout=CONFIRM_SECONDS)
         await self._require_permission(response)
         return _to_instances(self._plan.shape(response.json()))
 

@@ -117,6 +117,7 @@ class _MeshPort:
         self._stopping = DeferredLock()
         self._reactor: Any = IReactorCore(agent.network.clock, None)
         self._trigger = self._reactor and self._reactor.addSystemEventTrigger("before", "shutdown", self._on_shutdown)
+        identity.proxy_id = registration.id  # a native service is its own proxy
         identity.startService()
         self._registered = Deferred.fromCoroutine(self._stay_registered(ready))
 

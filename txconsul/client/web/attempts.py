@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import random
 import time
+from typing import TYPE_CHECKING
 
 import httpx
 
 from txconsul.client import Instance
 from txconsul.client.web.instance_lists import Address, InstanceList
 from txconsul.dns.query_names import ParsedName, parse
+
+if TYPE_CHECKING:
+    from txconsul.client.mesh.ssl_contexts import MeshDestination
 
 #: Seconds for which other instances are preferred after a failure.
 AVOID_SECONDS = 5.0
@@ -40,24 +44,32 @@ def tls_name(request: httpx.Request) -> str:
 
 
 class Attempts:
-    """The attempts to send one request."""
+    """
+    The attempts to send one request.
+
+    @ivar destination: what the other side must prove to be, in the mesh. L{first} sets it.
+    """
 
     def __init__(self, request: httpx.Request, name: ParsedName, instances: InstanceList, limit: int) -> None:
         self._request = request
         self._name = name
         self._instances = instances
         self._limit = limit
+        self.destination: MeshDestination | None = None
         self._tried: list[Address] = []
 
     def first(self) -> httpx.Request:
         """
         @return: the request for an instance.
         @raise NoHealthyInstance: there is none.
+        @raise TxconsulError: the caller cannot connect in the mesh.
         """
-        addresses = self._addresses()
-        if addresses:
-            return self._request_for_one_of(addresses)
         result, name = self._instances.result, self._name
+        if (source := self._instances.source) is not None:
+            datacenter = result[0].datacenter if result and not isinstance(result, str) else ""
+            self.destination = source.destination(name.name, datacenter)
+        if addresses := self._addresses():
+            return self._request_for_one_of(addresses)
         wanted = {"tag": name.tag, "port": name.port, "dc": name.datacenter}
         service = f"service {name.name!r}" + "".join(f" {key}={value}" for key, value in wanted.items() if value)
         cause = f"cannot be looked up: {result}" if isinstance(result, str) else "has no healthy instance"
@@ -113,7 +125,7 @@ class Attempts:
         name = tls_name(request)
         return httpx.Request(
             request.method,
-            request.url.copy_with(host=host, port=port),
+            request.url.copy_with(scheme="https" if self.destination else request.url.scheme, host=host, port=port),
             headers=request.headers,  # with the Host of the original URL
             stream=request.stream,
             extensions={**request.extensions, "sni_hostname": name} if name else request.extensions,

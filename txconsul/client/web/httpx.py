@@ -7,8 +7,8 @@ import threading
 import weakref
 from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 try:
     import httpx
@@ -19,6 +19,13 @@ from txconsul.client import Client
 from txconsul.client.web.attempts import Attempts, NoHealthyInstance, service_of, tls_name
 from txconsul.client.web.instance_lists import InstanceList, InstanceLists, InstanceQuery
 from txconsul.dns.query_names import ParsedName
+from txconsul.errors import TxconsulError
+
+if TYPE_CHECKING:
+    from txconsul.client.mesh.ssl_contexts import MeshDestination
+
+    #: What the connections of a pool were verified for.
+    _Name = str | MeshDestination
 
 __all__ = ["AsyncConsulTransport", "ConsulTransport", "NoHealthyInstance"]
 
@@ -32,32 +39,32 @@ Pool = TypeVar("Pool", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 
 class _Pools(Generic[Pool]):
     """
-    A pool of connections for each TLS name, and one with the empty name for all other requests.
+    A pool of connections for each TLS name or service in the mesh, and one with the empty name for other requests.
 
     httpx finds a connection by address and port. With one pool, a connection whose certificate was verified for one
     service would get the requests for another service at that address.
     """
 
-    def __init__(self, make: Callable[[], Pool], names_max: int) -> None:
-        self._make: Callable[[], Pool] = make
+    def __init__(self, make: Callable[[_Name], Pool], names_max: int) -> None:
+        self._make: Callable[[_Name], Pool] = make
         self._names_max = names_max
         self._lock = threading.Lock()
-        self.default: Pool = make()
-        self._named: OrderedDict[str, Pool] = OrderedDict()
-        self._users: Counter[str] = Counter()
+        self.default: Pool = make("")
+        self._named: OrderedDict[_Name, Pool] = OrderedDict()
+        self._users: Counter[_Name] = Counter()
 
-    def acquire(self, name: str) -> Pool:
+    def acquire(self, name: _Name) -> Pool:
         """The pool for a name. It stays open until L{release}."""
         if not name:
             return self.default
         with self._lock:
             if name not in self._named:
-                self._named[name] = self._make()
+                self._named[name] = self._make(name)
             self._named.move_to_end(name)
             self._users[name] += 1
             return self._named[name]
 
-    def release(self, name: str) -> list[Pool]:
+    def release(self, name: _Name) -> list[Pool]:
         """@return: unused pools beyond the limit, which the caller closes."""
         if not name:
             return []
@@ -80,6 +87,7 @@ class _Transport(Generic[Pool]):
     def __init__(
         self,
         *,
+        source: str | None = None,
         make_client: Callable[[], Client] = Client,
         domain: str = "consul",
         attempts: int = ATTEMPTS,
@@ -87,6 +95,7 @@ class _Transport(Generic[Pool]):
         **options: Any,
     ) -> None:
         """
+        @param source: the caller's own service. With it, services are called in the mesh, with its certificate.
         @param make_client: makes the client for the watches, which the transport closes.
         @param domain: the end of the names of services.
         @param attempts: for one request; with 1, none is sent again.
@@ -96,15 +105,37 @@ class _Transport(Generic[Pool]):
         for argument, value in (("attempts", attempts), ("watches_max", watches_max)):
             if value < 1:
                 raise ValueError(f"{argument} must be at least 1, not {value}")
+        if source == "":
+            raise ValueError("source must be the name of a service")
+        self._source = source
         self._domain = domain.strip(".").lower()
         self._attempts = attempts
         pool_class = self._pool_class
-        self._pools: _Pools[Pool] = _Pools(lambda: pool_class(**options), watches_max)
-        self._lists = InstanceLists(make_client, watches_max)
+
+        def make_pool(name: _Name) -> Pool:
+            own = {} if isinstance(name, str) else {"verify": name.context(), "cert": None}
+            return pool_class(**{**options, **own})
+
+        self._pools: _Pools[Pool] = _Pools(make_pool, watches_max)
+        self._lists = InstanceLists(make_client, watches_max, source)
         weakref.finalize(self, self._lists.close, wait=False).atexit = False
+
+    def _service_of(self, request: httpx.Request) -> ParsedName | None:
+        name, host = service_of(request.url, self._domain), request.url.host
+        if name is None and self._source and host.removesuffix(".").endswith(f".{self._domain}"):
+            raise httpx.ConnectError(f"{host} is not the name of a service in the mesh", request=request)
+        return name
 
     def _instances(self, name: ParsedName) -> InstanceList:
         return self._lists.get(InstanceQuery(name.name, name.tag, name.datacenter))
+
+
+@contextmanager
+def _as_connect_error(request: httpx.Request) -> Iterator[None]:
+    try:
+        yield
+    except TxconsulError as error:
+        raise httpx.ConnectError(str(error), request=request) from None
 
 
 def _connect_timeout(request: httpx.Request) -> float | None:
@@ -119,23 +150,24 @@ class ConsulTransport(_Transport[httpx.HTTPTransport], httpx.BaseTransport):
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         """Send a request to an instance if it names a service, and otherwise as it is."""
-        name = service_of(request.url, self._domain)
+        name = self._service_of(request)
         if name is None:
             return self._pools.default.handle_request(request)
         instances = self._instances(name)
         with suppress(TimeoutError):
             instances.ready.result(_connect_timeout(request))
         attempts = Attempts(request, name, instances, self._attempts)
-        attempt = attempts.first()
+        with _as_connect_error(request):
+            attempt = attempts.first()
         while True:
             try:
-                return self._send(attempt)
+                return self._send(attempt, attempts.destination or tls_name(attempt))
             except httpx.TransportError as error:
                 attempt = attempts.after(error)
 
-    def _send(self, request: httpx.Request) -> httpx.Response:
-        name = tls_name(request)
-        pool = self._pools.acquire(name)
+    def _send(self, request: httpx.Request, name: _Name) -> httpx.Response:
+        with _as_connect_error(request):
+            pool = self._pools.acquire(name)
         body = _Body(self._pools, name)
         try:
             response = pool.handle_request(request)
@@ -160,7 +192,7 @@ class AsyncConsulTransport(_Transport[httpx.AsyncHTTPTransport], httpx.AsyncBase
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         """Send a request to an instance if it names a service, and otherwise as it is."""
-        name = service_of(request.url, self._domain)
+        name = self._service_of(request)
         if name is None:
             return await self._pools.default.handle_async_request(request)
         instances = self._instances(name)
@@ -168,16 +200,17 @@ class AsyncConsulTransport(_Transport[httpx.AsyncHTTPTransport], httpx.AsyncBase
             with suppress(TimeoutError):
                 await asyncio.wait_for(asyncio.wrap_future(instances.ready), _connect_timeout(request))
         attempts = Attempts(request, name, instances, self._attempts)
-        attempt = attempts.first()
+        with _as_connect_error(request):
+            attempt = attempts.first()
         while True:
             try:
-                return await self._send(attempt)
+                return await self._send(attempt, attempts.destination or tls_name(attempt))
             except httpx.TransportError as error:
                 attempt = attempts.after(error)
 
-    async def _send(self, request: httpx.Request) -> httpx.Response:
-        name = tls_name(request)
-        pool = self._pools.acquire(name)
+    async def _send(self, request: httpx.Request, name: _Name) -> httpx.Response:
+        with _as_connect_error(request):
+            pool = self._pools.acquire(name)
         body = _AsyncBody(self._pools, name)
         try:
             response = await pool.handle_async_request(request)
@@ -200,7 +233,7 @@ class AsyncConsulTransport(_Transport[httpx.AsyncHTTPTransport], httpx.AsyncBase
 class _Body(httpx.SyncByteStream):
     """The body of a response. Its pool is in use until it is closed."""
 
-    def __init__(self, pools: _Pools[httpx.HTTPTransport], name: str) -> None:
+    def __init__(self, pools: _Pools[httpx.HTTPTransport], name: _Name) -> None:
         self.stream: httpx.SyncByteStream = httpx.ByteStream(b"")
         self._pools = pools
         self._name = name
@@ -220,7 +253,7 @@ class _Body(httpx.SyncByteStream):
 class _AsyncBody(httpx.AsyncByteStream):
     """See L{_Body}."""
 
-    def __init__(self, pools: _Pools[httpx.AsyncHTTPTransport], name: str) -> None:
+    def __init__(self, pools: _Pools[httpx.AsyncHTTPTransport], name: _Name) -> None:
         self.stream: httpx.AsyncByteStream = httpx.ByteStream(b"")
         self._pools = pools
         self._name = name

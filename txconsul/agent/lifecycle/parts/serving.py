@@ -163,7 +163,7 @@ class ServingParts:
 
     @cached_property
     def _proxies(self) -> RegisteredProxies:
-        """Only an agent with a gRPC port or a built-in proxy loads the queries of proxies."""
+        """Only an agent with a gRPC port, a built-in proxy or a C{mesh:} server loads the queries of proxies."""
         from txconsul.agent.mesh.proxy_sources import ProxySources
         from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 

@@ -20,7 +20,7 @@ from txconsul.xds.builders.upstreams import PREPARED_QUERY
 
 def collect(queries: Queries, proxy: NodeService) -> Steps[None]:
     """Start or continue the queries."""
-    service = proxy.proxy.destination_service_name
+    service = proxy.proxy.destination_service_name or proxy.service  # a native service is its own proxy
     queries.read("the CA's roots", ca.roots, DCSpecificRequest(datacenter=queries.datacenter))
     leaf_certificate(queries, service)
     intentions_for(queries, service)

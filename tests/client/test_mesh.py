@@ -1,0 +1,370 @@
+"""The endpoints of the mesh, at a client agent in memory, with ACLs that deny by default."""
+
+from __future__ import annotations
+
+from random import Random
+from types import SimpleNamespace
+
+from twisted.internet.defer import CancelledError
+from twisted.internet.endpoints import clientFromString, serverFromString
+from twisted.internet.error import CannotListenError, ConnectError
+from twisted.internet.protocol import Factory, Protocol
+from twisted.internet.testing import MemoryReactorClock
+from twisted.logger import formatEvent, globalLogPublisher
+from twisted.protocols import amp
+from twisted.trial.unittest import SynchronousTestCase
+from zope.interface.verify import verifyObject
+
+from simulation.agents_tls import openssl_time
+from tests import slow
+from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
+from txconsul.client import Client, IMeshTransport, MeshClientEndpoint, MeshServerEndpoint
+from txconsul.client import endpoint as endpoints
+from txconsul.client.mesh.accepting import ADMISSION_SECONDS
+from txconsul.client.mesh.local_agent import ProxyAgent
+from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.proxy.proxy import BuiltinProxy
+from txconsul.proxy.registration import SelfRegistration
+from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
+from txconsul.testing import MemoryCluster
+from txconsul.testing.cache_disk import CacheDisk
+from txconsul.testing.memory_agent import BEGAN_UTC
+
+
+class Recorder(Protocol):
+    heard, is_lost = b"", False
+
+    def dataReceived(self, data):
+        self.heard += data
+
+    def connectionLost(self, reason=None):
+        self.is_lost = True
+
+
+class Capitals(Recorder):
+    def dataReceived(self, data):
+        super().dataReceived(data)
+        self.transport.write(data.upper())
+
+
+class Greeter(Recorder):
+    """Writes as early as it can."""
+
+    def connectionMade(self):
+        self.transport.write(b"hello")
+
+
+class Keeping(Factory):
+    """Keeps the protocols that it has made."""
+
+    def __init__(self, protocol):
+        self.protocol, self.made = protocol, []
+
+    def buildProtocol(self, addr):
+        self.made.append(super().buildProtocol(addr))
+        return self.made[-1]
+
+
+class WhoAmI(amp.Command):
+    response = ((b"name", amp.Unicode()),)
+
+
+class Naming(amp.AMP):
+    @WhoAmI.responder
+    def name(self):
+        verifyObject(IMeshTransport, self.transport)
+        return {"name": f"{self.transport.caller} of {self.transport.caller_datacenter}"}
+
+
+@slow
+class EndpointTests(MeshTestCase):
+    """C{web} may call every service."""
+
+    def setUp(self):
+        self.cluster = cluster = MemoryCluster(1, 1, configuration={"acl": ACL})
+        self.agent = cluster["client1"]
+        self.agent.cache_disk = CacheDisk()
+        for name in ("server1", "client1"):
+            cluster[name].wall_offset = openssl_time() - 3600 - BEGAN_UTC - cluster.clock.now
+        cluster.start()
+        self.addCleanup(cluster.stop)
+        cluster.advance(3)
+        self.log, self.tokens = [], {}
+        globalLogPublisher.addObserver(self.observe)
+        self.addCleanup(globalLogPublisher.removeObserver, self.observe)
+        self.host = cluster.wire.host("programs", "10.9.0.1")
+        self.write("service-intentions", "*", Sources=[{"Name": "web", "Action": "allow"}])
+
+    def observe(self, event):
+        if event.get("log_namespace") == "txconsul.proxy":
+            self.log.append(formatEvent(event))
+
+    def token(self, service):
+        if service not in self.tokens:
+            token = self.ask("PUT", "acl/token", {"ServiceIdentities": [{"ServiceName": service}]}).json()
+            self.tokens[service] = token["SecretID"]
+        return self.tokens[service]
+
+    def client(self, service):
+        address = f"{self.agent.address}:8500"
+        return Client(address, token=self.token(service), network=self.host, environment={}, idle_max=0)
+
+    def listen(self, service, number, factory, **more):
+        plain = SimpleNamespace(listen=lambda factory: self.host.listen(f"tcp:{number}:interface=10.9.0.1", factory))
+        return MeshServerEndpoint(self.client(service), service, plain, **more).listen(factory)
+
+    def serve(self, service="db", number=8443, protocol=Capitals, **more):
+        """Start a server. Return its port, and the list of its protocols."""
+        factory = Keeping(protocol)
+        port = self.successResultOf(self.listen(service, number, factory, **more))
+        self.addCleanup(lambda: self.cluster.result(port.stopListening()))
+        self.cluster.advance(4)
+        return port, factory.made
+
+    def endpoint(self, service="db", source="web", **more):
+        return MeshClientEndpoint(self.client(source), service, source=source, **more)
+
+    def call(self, endpoint=None, protocol=Greeter):
+        caller = self.cluster.result((endpoint or self.endpoint()).connect(Keeping(protocol)))
+        self.cluster.advance(1)
+        return caller
+
+    def call_without_tls(self, number=8443, protocol=Greeter):
+        plain = SimpleNamespace(connect=lambda factory: self.host.connect(f"tcp:10.9.0.1:{number}", factory))
+        return self.call(plain, protocol)
+
+    def claim(self, service, number):
+        """Register an instance at a port, whatever listens there."""
+        fields = {"Service": service, "ID": f"{service}{number}", "Port": number, "Connect": {"Native": True}}
+        self.ask("PUT", "catalog/register", {"Node": "other", "Address": "10.9.0.1", "Service": fields})
+
+    def assertWorks(self, endpoint=None):
+        self.assertEqual(self.call(endpoint).heard, b"HELLO", self.log)
+
+    def assertRefused(self, reason, endpoint=None):
+        self.log.clear()
+        caller = self.call(endpoint)
+        self.assertEqual((caller.heard, caller.is_lost), (b"", True))
+        self.assertTrue(self.logged(reason), self.log)
+
+    def assertNoConnection(self, reason, endpoint=None):
+        factory = Keeping(Greeter)
+        error = self.assertRaises(ConnectError, self.cluster.result, (endpoint or self.endpoint()).connect(factory))
+        self.cluster.advance(1)
+        self.assertIn(reason, str(error))
+        self.assertEqual(factory.made, [])
+
+    def test_amp(self):
+        """A protocol of others works on both sides, and learns who calls."""
+        self.serve(protocol=Naming)
+        caller = self.call(protocol=amp.AMP)
+        self.assertEqual(self.cluster.result(caller.callRemote(WhoAmI)), {"name": "web of dc1"})
+
+    def test_registration(self):
+        """The instance is native and has a check. It is deregistered while the port still accepts."""
+        port, _ = self.serve(drain=5)
+        (row,) = self.ask("GET", "health/connect/db?passing").json()
+        self.assertEqual((row["Service"]["Address"], row["Service"]["Connect"]), ("10.9.0.1", {"Native": True}))
+        self.assertIn("service:db-8443", [check["CheckID"] for check in row["Checks"]])
+        self.failureResultOf(self.listen("db", 8443, Factory()), CannotListenError)
+        self.claim("db", 8443)
+        stopping = port.stopListening()
+        self.assertWorks()
+        self.assertEqual(self.ask("GET", "agent/services").json(), {})
+        self.cluster.result(stopping)
+        self.assertNoConnection("connection refused")
+
+    def test_strangers(self):
+        """No protocol is made for a caller that is denied, has no TLS, or is silent."""
+        _, made = self.serve()
+        self.assertRefused("/svc/other may not come in", self.endpoint(source="other"))
+        callers = [self.call_without_tls(), self.call_without_tls(protocol=Recorder)]
+        self.cluster.advance(ADMISSION_SECONDS)
+        self.assertEqual(([caller.is_lost for caller in callers], made), ([True, True], []))
+
+    def test_earlyData(self):
+        """What a caller sends before it is authorized arrives when the protocol reads, also if the caller has left."""
+
+        class Leaving(Greeter):
+            def connectionMade(self):
+                super().connectionMade()
+                self.transport.loseConnection()
+
+        class Pausing(Recorder):
+            def connectionMade(self):
+                self.transport.pauseProducing()
+
+        _, made = self.serve(protocol=Pausing)
+        self.call(protocol=Leaving)
+        self.assertEqual(made[0].heard, b"")
+        made[0].transport.resumeProducing()
+        self.cluster.advance(1)
+        self.assertEqual((made[0].heard, made[0].is_lost), (b"hello", True))
+
+    def test_wrongService(self):
+        """Another service gets no byte, even if only the case of its name differs. The next instance is tried."""
+        self.tokens["DB"] = ACL["tokens"]["initial_management"]
+        wrong = [self.serve("other", 1001)[1], self.serve("DB", 1002)[1]]
+        self.claim("db", 1001)
+        self.claim("db", 1003)
+        self.assertNoConnection("/svc/other answers instead of /ns/default/dc/dc1/svc/db")
+        self.serve()
+        self.patch(endpoints, "shuffle", lambda instances: instances.sort(key=lambda one: one.port))
+        self.assertWorks()
+        self.assertEqual(b"".join(protocol.heard for made in wrong for protocol in made), b"")
+
+    def test_wrongTrustDomain(self):
+        """Each side refuses a certificate with the right name and root that is not of its own trust domain."""
+        port, made = self.serve()
+        port._identity._trust_domain = "other.consul"
+        self.assertRefused("/svc/web is not a service of the trust domain", endpoint := self.endpoint())
+        endpoint._source._trust_domain = "other.consul"
+        self.assertNoConnection("/svc/db is not a service of the trust domain", endpoint)
+        self.assertEqual(made, [])
+
+    def test_arguments(self):
+        """A tag selects instances, although the agent ignores it. A connection can be cancelled."""
+        self.serve(tags=["v2"])
+        self.assertWorks(self.endpoint(tag="v2", near="_agent"))
+        self.assertWorks(self.endpoint(datacenter="dc1", max_age=5))
+        self.assertNoConnection("tag=v1 has no healthy instance", self.endpoint(tag="v1"))
+        connecting = self.endpoint().connect(Factory())
+        connecting.cancel()
+        self.failureResultOf(connecting, CancelledError)
+
+    def test_restrictions(self):
+        """What only Envoy can check is refused. The limit of connections applies."""
+        self.serve()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.write("jwt-provider", "p", JSONWebKeySet={"Local": {"JWKS": "eyJrZXlzIjpbXX0="}})
+        web, paths = {"Name": "web", "Action": "allow"}, [{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]
+        arguments = {"ProxyType": "connect-proxy", "Listener": "inbound", "Script": "x"}
+        lua = [{"Name": "builtin/lua", "Required": True, "Arguments": arguments}]
+        for kind, name, fields, reason in (
+            ("service-defaults", "db", {"MaxInboundConnections": 1}, "max_inbound_connections"),
+            ("service-intentions", "db", {"Sources": [{"Name": "web", "Permissions": paths}]}, "L7 intention"),
+            ("service-intentions", "db", {"Sources": [web], "JWT": {"Providers": [{"Name": "p"}]}}, "token (JWT)"),
+            ("service-defaults", "db", {"EnvoyExtensions": lua}, "inbound connections are refused"),
+            ("proxy-defaults", "global", {"Config": {"envoy_public_listener_json": "{}"}}, "no incoming connections"),
+        ):
+            self.assertWorks()
+            self.write(kind, name, **fields)
+            self.cluster.advance(1)
+            self.assertRefused(reason)
+            self.ask("DELETE", f"config/{kind}/{name}")
+            self.cluster.advance(1)
+        self.write("service-defaults", "web", EnvoyExtensions=lua)
+        self.cluster.advance(1)
+        self.assertNoConnection("outbound connections are refused")
+
+    def test_permissions(self):
+        """Each missing permission is named, and used as soon as it is granted."""
+        policy = self.ask("PUT", "acl/policy", {"Name": "p", "Rules": ""}).json()["ID"]
+        token = self.ask("PUT", "acl/token", {"Policies": [{"ID": policy}]}).json()["SecretID"]
+        self.tokens, rules = {"db": token, "web": token}, ""
+        _, made = self.serve()
+        self.assertTrue(self.logged("'service:write' on \"db\""), self.log)
+        self.assertEqual((self.call_without_tls(protocol=Recorder).is_lost, made), (True, []))
+        endpoint = self.endpoint()
+        for missing, rule in (
+            ("'service:write' on \"web\"", 'service "web" { policy = "write" }'),
+            ("'service:read' on \"db\"", 'service "db" { policy = "write" }'),
+            ("'node:read'", 'node_prefix "" { policy = "read" }'),
+        ):
+            self.assertNoConnection(missing, endpoint)
+            rules += f"{rule}\n"
+            self.ask("PUT", f"acl/policy/{policy}", {"Name": "p", "Rules": rules})
+            self.cluster.advance(45)
+        self.assertWorks(endpoint)
+
+    def test_rotation(self):
+        """Both sides use the certificates of a new root, and open connections stay."""
+        _, made = self.serve()
+        first = self.call(endpoint := self.endpoint())
+        config = {"PrivateKeyType": "ec", "PrivateKeyBits": 384}
+        self.ask("PUT", "connect/ca/configuration", {"Provider": "consul", "Config": config})
+        self.cluster.advance(60)
+        second = self.call(endpoint)
+        for protocols in ((first, second), made):
+            self.assertNotEqual(*(one.transport.getPeerCertificate().to_cryptography().issuer for one in protocols))
+        first.transport.write(b" again")
+        self.cluster.advance(1)
+        self.assertEqual((first.heard, second.heard), (b"HELLO AGAIN", b"HELLO"))
+
+    def test_withoutServers(self):
+        """Programs restart during an outage, and then their agent too. The intentions still apply."""
+        ports = [self.serve()[0], self.serve("web", 8444)[0]]
+        self.assertWorks()
+        self.assertRefused("/svc/db may not come in", self.endpoint("web", "db"))
+        self.cluster.advance(10)
+        self.cluster["server1"].kill()
+        for restarts_agent in (False, True, False, True):
+            for port in ports:
+                self.cluster.result(port.stopListening())
+            if restarts_agent:
+                self.cluster.result(self.agent.stop())
+                self.agent.start()
+            self.cluster.advance(40)
+            ports = [self.serve()[0], self.serve("web", 8444)[0]]
+            self.cluster.advance(10)
+            self.assertWorks()
+            self.assertRefused("/svc/db may not come in", self.endpoint("web", "db"))
+
+    def test_storedDataEnds(self):
+        """After a deregistration, the agent keeps the private key only until a server responds."""
+        port, _ = self.serve()
+        self.assertIn(b"PRIVATE KEY", b"".join(self.agent.cache_disk.contents.values()))
+        self.cluster.result(port.stopListening())
+        self.deny("web", "db")
+        self.assertNotIn(b"PRIVATE KEY", b"".join(self.agent.cache_disk.contents.values()))
+
+    def test_withoutAgent(self):
+        """A server without its agent keeps its connections, and accepts new ones only when the agent is back."""
+        _, made = self.serve()
+        address = f"{self.cluster['server1'].address}:8500"
+        client = Client(address, token=self.token("web"), network=self.host, environment={}, idle_max=0)
+        first = self.call(endpoint := MeshClientEndpoint(client, "db", source="web"))
+        self.claim("db", 8443)
+        self.agent.kill()
+        self.assertRefused("a request to the agent failed", endpoint)
+        self.assertNoConnection("cannot connect as 'web'")
+        self.agent.start()
+        self.cluster.advance(15)
+        self.assertEqual((first.is_lost, len(made)), (False, 1))
+        self.assertWorks(endpoint)
+
+    def test_builtinProxy(self):
+        """A native client calls a sidecar, whose program is its upstream, a native server."""
+        _, made = self.serve()
+        public = Public("10.9.0.1", 9001, ("127.0.0.1", 9002))
+        agent = ProxyAgent(self.host, ClientSettings(f"{self.agent.address}:8500", token=ACL["tokens"]["agent"]))
+        settings = BuiltinProxySettings("web", public, (UpstreamPort("db", 9002),))
+        proxy = BuiltinProxy(agent, Random(1), self.host.clock.seconds, settings=settings)
+        SelfRegistration(agent, "web", public).setServiceParent(proxy)
+        proxy.startService()
+        self.addCleanup(lambda: self.cluster.result(proxy.stopService()))
+        self.cluster.advance(4)
+        self.assertWorks(self.endpoint("web"))
+        self.assertEqual(made[0].transport.caller, "web")
+
+
+class StringTests(SynchronousTestCase):
+    def test_server(self):
+        """The inner endpoint gets its arguments, and binds without an agent. The port stops with the reactor."""
+        reactor = MemoryReactorClock()
+        port = self.successResultOf(serverFromString(reactor, r"mesh:web:tcp6:8443:interface=\:\:1").listen(Factory()))
+        self.assertEqual((port.getHost().host, port.registration.id), ("::1", "web-8443"))
+        ((stop, _, _),) = reactor.triggers["before"]["shutdown"]
+        stop()
+        reactor.pump([0, 0, 0])
+        self.assertEqual(reactor.getDelayedCalls(), [])
+
+    def test_invalid(self):
+        """The error shows the right form."""
+        for parse, text in (
+            *((serverFromString, text) for text in ("mesh", "mesh:web", "mesh:tcp:8443")),
+            *((clientFromString, text) for text in ("mesh:db", "mesh:source=web")),
+        ):
+            self.assertIn("as in mesh:", str(self.assertRaises(ValueError, parse, MemoryReactorClock(), text)))
+        listening = serverFromString(MemoryReactorClock(), "mesh:web:unix:socket").listen(Factory())
+        self.assertIn("an IP address and a port", self.failureResultOf(listening, ValueError).getErrorMessage())

@@ -1,0 +1,86 @@
+"""Mutual TLS in the mesh with the module C{ssl}, which httpx uses."""
+
+from __future__ import annotations
+
+import ssl
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from txconsul.client.mesh.credentials import MeshCredentials
+from txconsul.errors import TxconsulError, Unavailable
+from txconsul.net.tls.contexts import CIPHER_SUITES, TLSLimits
+from txconsul.system.private_files import private_file
+from txconsul.xds.unsupported_listeners import OUTBOUND
+
+_CURVES = {"P-256": "prime256v1", "P-384": "secp384r1", "P-521": "secp521r1"}
+
+
+class MeshDestination(NamedTuple):
+    """
+    Requests with equal values may share connections.
+
+    @ivar version: differs after each change of the credentials.
+    """
+
+    credentials: MeshCredentials
+    version: object
+    service: str
+    datacenter: str
+
+    def context(self) -> ssl.SSLContext:
+        """
+        Return a context whose handshakes fail unless the other side is this service.
+
+        @raise Unavailable: it cannot keep the limits of the C{mesh} entry.
+        """
+        credentials, context = self.credentials, _Context(ssl.PROTOCOL_TLS_CLIENT)
+        assert credentials.leaf is not None
+        context.destination, context.check_hostname = self, False
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.load_verify_locations(cadata=credentials.roots.decode())
+        with private_file(b"\n".join(credentials.leaf)) as path:
+            context.load_cert_chain(path)
+        _apply(credentials.requirements.limits(OUTBOUND), context)
+        return context
+
+
+def _apply(limits: TLSLimits, context: ssl.SSLContext) -> None:
+    if limits.lowest is not None:
+        context.minimum_version = ssl.TLSVersion[limits.lowest.name.removesuffix("_0")]
+    if limits.highest is not None:
+        context.maximum_version = ssl.TLSVersion[limits.highest.name.removesuffix("_0")]
+    if limits.ciphers or limits.curves:
+        context.set_ciphers(":".join(limits.ciphers or CIPHER_SUITES.values()))
+    for curve in limits.curves:  # the module takes only one
+        with suppress(ValueError, ssl.SSLError):
+            context.set_ecdh_curve(_CURVES.get(curve, curve))
+            return
+    if limits.curves:
+        raise Unavailable(f"Python's module ssl has none of the curves {', '.join(limits.curves)}")
+
+
+def _verify(connection: Any) -> None:
+    credentials, _, service, datacenter = connection.context.destination
+    uris = [value for kind, value in connection.getpeercert().get("subjectAltName", ()) if kind == "URI"]
+    try:
+        credentials.verify(uris, service, datacenter)
+    except TxconsulError as error:
+        raise ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, str(error)) from None
+
+
+class _Socket(ssl.SSLSocket):
+    def do_handshake(self, *args: Any, **kwargs: Any) -> None:
+        super().do_handshake(*args, **kwargs)
+        _verify(self)
+
+
+class _Object(ssl.SSLObject):
+    def do_handshake(self) -> None:
+        super().do_handshake()
+        _verify(self)
+
+
+class _Context(ssl.SSLContext):
+    sslsocket_class = _Socket
+    sslobject_class = _Object
+    destination: MeshDestination
