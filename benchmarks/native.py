@@ -4,8 +4,8 @@ What the mesh costs a Twisted client and server: with mesh: endpoints, two built
     python -m benchmarks.native [--seconds 4]
 
 One client sends AMP requests one after the other: over one connection, and then each over a new one. The cluster has
-TLS and ACLs. Latency is the median. CPU time is that of client, server, proxies and client agent; memory is the resident
-memory of the same without the agent. After the row for plain TCP, the figures are those beyond it.
+TLS and ACLs. Latency is the median. CPU time is that of client, server, proxies and client agent; memory is the
+resident memory of the same without the agent. After the row for plain TCP, the figures are those beyond it.
 """
 
 from __future__ import annotations

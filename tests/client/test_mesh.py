@@ -232,6 +232,13 @@ class EndpointTests(MeshTestCase):
         connecting.cancel()
         self.failureResultOf(connecting, CancelledError)
 
+    def test_reuse(self):
+        """Connections in quick succession send no request to the caller's agent."""
+        self.serve()
+        self.cluster.result((endpoint := self.endpoint()).connect(Keeping(Greeter)))
+        self.patch(endpoint._client._connection, "request", None)
+        self.assertWorks(endpoint)
+
     def test_restrictions(self):
         """What only Envoy can check is refused. The limit of connections applies."""
         self.serve()

@@ -17,6 +17,9 @@ from txconsul.client.services import Instance
 from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import ReactorNetwork
 
+#: Seconds for which connections share one read of the cache. A server accepts for longer after its deregistration.
+REUSE_SECONDS = 0.25
+
 
 class MeshClientEndpoint(ServiceEndpoint):
     """
@@ -50,11 +53,17 @@ class MeshClientEndpoint(ServiceEndpoint):
         options = ReadOptions(consistency, max_age, datacenter, has_cache=True)
         self._instances = MeshInstances(client._connection, service, options, tag=tag, near=near)
         self._source = SourceIdentity(client._connection, source)
+        self._reuse_seconds = REUSE_SECONDS if consistency == "cached" else 0.0
+        self._found: list[Instance] = []
+        self._found_at = 0.0
 
     async def _find_instances(self) -> list[Instance]:
         await self._source.refresh()
         self._source.require(self._service)
-        return await self._instances.healthy()
+        now = self._client._connection.seconds()
+        if not self._found or not 0 <= now - self._found_at < self._reuse_seconds:
+            self._found, self._found_at = await self._instances.healthy(), now
+        return list(self._found)
 
     async def _dial(self, instance: Instance, factory: IProtocolFactory) -> IProtocol:
         expected = replace(instance, service=self._service)  # the catalog ignores the case of names, but ACLs do not

@@ -1,0 +1,23 @@
+"""Files for secrets."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.system.private_files import private_file
+
+
+class PrivateFileTests(SynchronousTestCase):
+    def test_ends(self) -> None:
+        """Other users cannot reach the file, and it ends with its block."""
+        with private_file(b"key") as path:
+            self.assertEqual((Path(path).read_bytes(), Path(path).parent.stat().st_mode & 0o077), (b"key", 0))
+        self.assertFalse(Path(path).exists())
+
+    def test_withoutProc(self) -> None:
+        """The same with a directory."""
+        self.patch(os, "access", lambda path, mode: False)
+        self.test_ends()
