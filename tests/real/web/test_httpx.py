@@ -262,7 +262,7 @@ class WatchTests(TransportTestCase):
 class PoolLimitTests(SynchronousTestCase):
     def test_lastPools(self) -> None:
         """Only the oldest pools beyond the limit are closed."""
-        pools, made, closed = _Pools(object, 3), [], []
+        pools, made, closed = _Pools(lambda name: object(), 3), [], []
         for name in "abcde":
             made.append(pools.acquire(name))
             closed += pools.release(name)

@@ -119,8 +119,9 @@ class RegisteredProxies(Service):
         return bool(self.running) and service is not None and (service.kind in KINDS or self._is_native(id))
 
     def _is_native(self, id: str) -> bool:
+        """Return whether a service is native, at an agent that needs servers for its data."""
         service = self._local.service(id)
-        return service is not None and service.connect.native
+        return service is not None and service.connect.native and not self._sources.is_server
 
     def _review_all(self) -> None:
         for id in dict.fromkeys([*self._local.services, *self._running]):
