@@ -19,9 +19,7 @@ from twisted.trial.runner import DestructiveTestSuite, TestLoader, TestSuite
 from tests import ROOT
 
 #: The folders with tests that start agents as processes, or need other programs. Each is a stage of its own.
-OWN_STAGES = ("browser", "clients", "mesh", "real", "released")
-#: The modules that any change can break.
-RULES = ("docs", "guards", "job_declarations", "layers", "names", "single_places", "suite_rules", "system_calls")
+OWN_STAGES = ("browser", "interop", "mesh", "real", "released")
 
 
 def has_own_stage(path: Path) -> bool:
@@ -84,6 +82,6 @@ def __getattr__(name: str) -> TestSuite:
     if name in ("basic", "slow", "searches", "planted"):
         return _load(modules_in(Path("tests")), name)
     if name == "changed":
-        rules = {Path(f"tests/test_{rule}.py") for rule in RULES}
+        rules = {Path("tests/test_layers.py"), *modules_in(Path("tests/rules"))}
         return _load(rules.union(*map(nearest_modules, changed_files())), "basic")
     raise AttributeError(f"there is no suite {name!r}")

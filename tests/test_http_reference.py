@@ -1,4 +1,4 @@
-"""The reference of the HTTP API is complete. C{tests/clients/test_openapi.py} compares it with an agent."""
+"""The reference of the HTTP API is complete. C{tests/interop/test_openapi.py} compares it with an agent."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ import shutil
 from unittest import SkipTest
 
 from tests.browser.browser import MANAGER, BrowserTestCase
-from tests.clients.nginx_configuration import CONFIGURATION
+from tests.interop.nginx_configuration import CONFIGURATION
 from tests.real.process import ROOT, fetch
 
 #: The usual ways. Where C{proxy_pass} has a path, nginx decodes and cleans the rest.

@@ -10,7 +10,7 @@ import sys
 import httpx
 
 from tests import ROOT
-from tests.clients.consul.beside_consul import consul
+from tests.interop.consul.beside_consul import consul
 from tests.mesh.harness import MeshTestCase, examples, new_address
 from txconsul.client import Client
 from txconsul.client.web.httpx import AsyncConsulTransport, ConsulTransport

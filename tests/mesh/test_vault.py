@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from threading import Event, Thread
 
-from tests.clients.dev_vault import dev_vault, unique
+from tests.interop.dev_vault import dev_vault, unique
 from tests.mesh.harness import Address, MeshTestCase, Service, examples
 
 

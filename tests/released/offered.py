@@ -54,7 +54,7 @@ def routes() -> Iterator[str]:
 
 def record_names() -> None:
     """Add today's names to the released ones."""
-    python = (ROOT / "tests/names/python.txt").read_text().splitlines()
+    python = (ROOT / "tests/rules/names/python.txt").read_text().splitlines()
     today: dict[str, Iterable[str]] = {
         "commands": commands(),
         "settings": settings(),

@@ -1,6 +1,6 @@
 """
 What differs between operating systems. Each function does the best that the present system can, so its callers need
-not ask which one that is. tests/test_system_calls.py keeps such calls out of other packages.
+not ask which one that is. tests/rules/test_system_calls.py keeps such calls out of other packages.
 """
 
 import select

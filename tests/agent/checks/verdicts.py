@@ -1,7 +1,7 @@
 """
 A table of servers that misbehave in ordinary ways, with the verdicts of Consul 1.21.4 and of txconsul.
 
-L{tests.agent.checks.test_verdicts} checks our column, and L{tests.clients.consul.test_verdicts} that of Consul.
+L{tests.agent.checks.test_verdicts} checks our column, and L{tests.interop.consul.test_verdicts} that of Consul.
 """
 
 from __future__ import annotations

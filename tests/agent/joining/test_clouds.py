@@ -1,4 +1,4 @@
-"""The clouds' providers. The tests that use their libraries are in L{tests.clients.clouds}."""
+"""The clouds' providers. The tests that use their libraries are in L{tests.interop.clouds}."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ ELSEWHERE = {
     "leaf-certs.*": "tests.agent.certificates.test_leaf_metrics",
     "leader.replication.paused": "tests.leader.test_replication_sources.PauseTests",
     "memberlist.tls.*": "tests.transports.tls.test_packets.PacketTests",
-    "probe.failing": "tests.clients.test_probe_alerts.AlertTests",
+    "probe.failing": "tests.interop.test_probe_alerts.AlertTests",
     "raft.fsm.lastRestoreDuration": "tests.agent.server.test_state_machine_metrics.RestoreTests.test_duration",
     "raft.wal.*": "tests.storage.test_log_metrics",
     "rpc.follower_read.*": "tests.agent.cluster.test_follower_reads.ReadTests",

@@ -1,0 +1,23 @@
+"""Archives in S3: the tests of C{bucket_cases} and C{minio_cases}."""
+
+from __future__ import annotations
+
+import shutil
+
+from twisted.trial.unittest import SkipTest, SynchronousTestCase
+
+from tests.real.isolation import run_isolated
+
+
+class IsolatedTests(SynchronousTestCase):
+    """They pass where no other machine can be reached."""
+
+    def test_mock(self) -> None:
+        """With moto's server."""
+        run_isolated(self, "tests.interop.clouds.bucket_cases", "botocore", "moto")
+
+    def test_minio(self) -> None:
+        """With MinIO."""
+        if shutil.which("minio") is None:
+            raise SkipTest("minio is not installed: script/conda-packages")
+        run_isolated(self, "tests.interop.clouds.minio_cases", "botocore")

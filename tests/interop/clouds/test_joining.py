@@ -1,0 +1,15 @@
+"""The providers that find other agents in a cloud."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.real.isolation import run_isolated
+
+
+class IsolatedTests(SynchronousTestCase):
+    """The tests of C{cloud_cases}."""
+
+    def test_cases(self) -> None:
+        """They pass where no other machine can be reached."""
+        run_isolated(self, "tests.interop.clouds.cloud_cases", "botocore", "kubernetes", "moto")

@@ -1,0 +1,111 @@
+"""
+Names that others depend on: those on the wire and on disk, and the Python names that users import.
+
+They are in C{tests/rules/names}. C{python -m tests.rules.test_names} adds a new name; one that has gone breaks
+programs, servers of other versions or stored data.
+"""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections import defaultdict
+from collections.abc import Iterator
+from enum import IntEnum
+from importlib import import_module
+from pathlib import Path
+from pkgutil import walk_packages
+
+import msgspec
+from twisted.trial.unittest import SynchronousTestCase
+
+import txconsul
+from tests.sources import modules
+from txconsul.records.base import Record
+from txconsul.records.command import Command
+from txconsul.records.raft.log import EntryType, Suffrage
+from txconsul.rpc.raft import decoding as raft_decoding
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc_api.methods import METHODS
+from txconsul.serf import messages as serf
+from txconsul.swim import messages as swim
+
+NAMES = Path(__file__).parent / "names"
+
+#: Numbers in the log, in snapshots, and in packets.
+NUMBERS: dict[str, type[IntEnum]] = {
+    "log command": Command,
+    "log entry type": EntryType,
+    "suffrage": Suffrage,
+    "first byte": FirstByte,
+    "raft message": raft_decoding.RaftRequestKind,
+    "gossip message": swim.SwimMessageKind,
+    "gossip state": swim.MemberState,
+    "serf message": serf.SerfMessageKind,
+    "serf status": serf.MemberStatus,
+}
+
+#: The names that several classes have, because all of them are public.
+PUBLIC_TWICE = {
+    "Entry": ["txconsul.client.keys.entries", "txconsul.records.raft.log"],
+    "Lock": ["txconsul.client.locks", "txconsul.testing.models"],
+}
+
+
+def _records(kind: type[Record] = Record) -> Iterator[type[Record]]:
+    for one in kind.__subclasses__():
+        yield one
+        yield from _records(one)
+
+
+def wire_names() -> list[str]:
+    """The fields of all records, the methods between agents, and the numbers of messages and log entries."""
+    for module in walk_packages(txconsul.__path__, "txconsul."):
+        if not module.name.endswith("__main__"):
+            import_module(module.name)
+    found = {f"method {method.wire_name}" for method in METHODS}
+    found |= {f"{what} {one.value}: {one.name}" for what, numbers in NUMBERS.items() for one in numbers}
+    for record in _records():
+        # The snapshots of proxies are never sent or stored.
+        if record.__module__.startswith("txconsul.") and not record.__module__.startswith("txconsul.xds."):
+            fields = sorted(field.encode_name for field in msgspec.structs.fields(record))
+            found.add(f"record {record.__name__}: {' '.join(fields)}")
+    return sorted(found)
+
+
+def _find(name: str) -> None:
+    """@raise AttributeError: it is not there."""
+    module, _, attributes = name.partition(":")
+    found = import_module(module)
+    for attribute in attributes.split("."):
+        # The names of an interface are items, not attributes.
+        found = found[attribute] if hasattr(found, "namesAndDescriptions") else getattr(found, attribute)
+
+
+class NamesTests(SynchronousTestCase):
+    """What was there is there."""
+
+    def test_wire(self) -> None:
+        """Names and numbers on the wire and on disk stay, and new ones are recorded."""
+        recorded, found = set((NAMES / "wire.txt").read_text().splitlines()), set(wire_names())
+        self.assertEqual(sorted(recorded - found), [], "no longer there")
+        self.assertEqual(sorted(found - recorded), [], "not in tests/rules/names: python -m tests.rules.test_names")
+
+    def test_python(self) -> None:
+        """Users can import what documentation names; renamed things with a DeprecationWarning."""
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", DeprecationWarning)
+            for name in (NAMES / "python.txt").read_text().splitlines():
+                _find(name)
+
+    def test_classes(self) -> None:
+        """Different classes have different names, so that a search or a traceback says which one is meant."""
+        places = defaultdict(list)
+        for module, path in modules().items():
+            for name in re.findall(r"^ *class ([A-Z]\w*)[(:\[]", path.read_text("utf-8"), re.MULTILINE):
+                places[name].append(module)
+        self.assertEqual({name: found for name, found in places.items() if len(found) > 1}, PUBLIC_TWICE)
+
+
+if __name__ == "__main__":
+    (NAMES / "wire.txt").write_text("\n".join(wire_names()) + "\n")
