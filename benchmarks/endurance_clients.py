@@ -110,8 +110,8 @@ class SteadyClients(Clients):
         if self._has_leftovers:
             self._delete_leftovers()
         self._has_leftovers, number = True, next(self._rounds)
-        for kind in soak.DEFAULT_KINDS:
-            soak.KINDS[kind](self._soak, f"{kind}-{number:07}")
+        for kind in soak.KINDS:
+            kind(self._soak, f"{kind.__name__}-{number:07}")
         self._has_leftovers = False
 
     def _delete_leftovers(self) -> None:

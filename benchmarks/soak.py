@@ -1,29 +1,19 @@
 """
-Whether the memory of a server and of a client agent stays flat while things are created, used and deleted.
+Kinds of churn for L{benchmarks.endurance}.
 
-    python -m benchmarks.soak [--times 10000] [--only tokens,sessions]
-
-A secured datacenter of one server and one client agent gets many kinds of churn at once. Everything has a new name, is
-read at both agents, and is deleted again, so the state does not grow. The memory grows until the caches are full. The
-table has the resident memory in MB at the start and after each tenth of the run.
+Everything has a new name, is read at a server and a client agent, and is deleted again, so the state does not grow.
 """
 
 from __future__ import annotations
 
-import argparse
 import socket
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import NamedTuple
 
 from twisted.names import dns
 
 from benchmarks.agents import DNS_PORT
-from benchmarks.secured import READ_CATALOG, Connection, Datacenter, SecuredAgent, secured_datacenter
-
-THREADS = 8
-ROUNDS = 10
+from benchmarks.secured import READ_CATALOG, Connection, Datacenter, SecuredAgent
 
 
 class Agents(NamedTuple):
@@ -109,48 +99,4 @@ def queries(agents: Agents, name: str) -> None:
             connection.get(f"health/service/{name}?index=999999999&wait=1ms")
 
 
-def cached(agents: Agents, name: str) -> None:
-    """Reads through the agent's cache, which keeps each for days unless it is full."""
-    agents.read(f"health/service/{name}?cached")
-
-
-KINDS: dict[str, Callable[[Agents, str], None]] = {
-    churn.__name__: churn for churn in (tokens, policies, sessions, nodes, services, entries, queries, cached)
-}
-DEFAULT_KINDS = [kind for kind in KINDS if kind != "cached"]
-
-
-def measure(kinds: list[str], times: int) -> None:
-    """Print the memory of each agent at the start and after each round."""
-    with secured_datacenter(servers=1, clients=1) as datacenter, ThreadPoolExecutor(THREADS) as threads:
-
-        def run(numbers: range) -> None:
-            agents = Agents(datacenter, datacenter.agents, *map(datacenter.connect, datacenter.agents))
-            with closing(agents.server), closing(agents.client):
-                for number in numbers:
-                    for kind in kinds:
-                        KINDS[kind](agents, f"{kind}-{number:07}")
-
-        def report(done: int) -> None:
-            print(f"| {done:,} |", *[f"{agent.resident_mb():.0f} |" for agent in datacenter.agents], flush=True)
-
-        print("| times | server | client agent |\n|---|---|---|")
-        report(0)
-        for number in range(ROUNDS):
-            numbers = range(times * number // ROUNDS, times * (number + 1) // ROUNDS)
-            list(threads.map(run, [numbers[thread::THREADS] for thread in range(THREADS)]))
-            report(numbers.stop)
-
-
-def main() -> None:
-    """Print the table."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--times", type=int, default=10_000, help="how often each kind runs")
-    default = ",".join(DEFAULT_KINDS)
-    parser.add_argument("--only", default=default, help="some of %(default)s; or cached, which fills a larger cache")
-    arguments = parser.parse_args()
-    measure(arguments.only.split(","), arguments.times)
-
-
-if __name__ == "__main__":
-    main()
+KINDS = (tokens, policies, sessions, nodes, services, entries, queries)

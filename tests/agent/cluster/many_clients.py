@@ -1,4 +1,4 @@
-"""Servers that know thousands of client agents, for a test and for C{benchmarks.doctor}."""
+"""Servers that know thousands of client agents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The quick version of C{benchmarks.doctor}, in lines of Python instead of time."""
+"""The work of a diagnosis of many client agents, in lines of Python instead of time."""
 
 import json
 
