@@ -1,8 +1,5 @@
 """
-A gossip pool on loopback: the time until every member knows all others, and the CPU use of an idle member.
-
-    python -m benchmarks.gossip_loopback [--members 100] [--processes 4] [--seconds 60] [--encrypt] [--profile FILE]
-        [--transport "NAME key=value ..."]
+A gossip pool on loopback, for L{benchmarks.transports}: the CPU use and memory of an idle member.
 
 Each process runs several members, with the timing of a LAN. All join the first member at the same moment.
 """
@@ -10,19 +7,15 @@ Each process runs several members, with the timing of a LAN. All join the first 
 from __future__ import annotations
 
 import argparse
-import sys
 import tempfile
 import time
 from collections.abc import Sequence
-from cProfile import Profile
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from benchmarks.agents import Process, Worker, raise_file_limit
 from benchmarks.load import cpu_seconds_since
 
-#: The time after the join until a pool counts as idle.
-SETTLING_SECONDS = 15.0
 KEY = bytes(range(32))
 
 
@@ -34,17 +27,13 @@ class Figures(NamedTuple):
     @ivar others_cpu: of the other processes that were measured, for each member.
     """
 
-    join_seconds: float
-    join_cpu_seconds: float
     member_cpu: float
-    busiest_member_cpu: float
     member_mb: float
-    peak_mb: float
     others_cpu: float
 
 
 def serve(first: int, count: int, total: int, options: argparse.Namespace) -> None:
-    """The main function of a worker process. Its commands are C{join HOST PORT}, C{idle} and C{end}."""
+    """The main function of a worker process. Its commands are C{join HOST PORT} and C{end}."""
     from twisted.internet import reactor as installed
     from twisted.internet.stdio import StandardIO
     from twisted.protocols.basic import LineReceiver
@@ -69,8 +58,7 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
         context = server_context(Path(options.certificates), f"member-{number}", "dc1", "lan", "gossip")
         return TRANSPORTS.get(name).network(settings, DirectNetwork(reactor), context)
 
-    ring, profile = [KEY] if options.encrypt else None, options.profile
-    profiler = Profile() if profile else None
+    ring = [KEY] if options.encrypt else None
     pools = [
         GossipPool(
             make_network(first + number),
@@ -95,12 +83,7 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
                         join(pool, rest[0], int(rest[1]))
                     else:
                         on_event(pool)
-            elif word == "idle" and profiler is not None:
-                profiler.enable()
             elif word == "end":
-                if profiler is not None:
-                    profiler.disable()
-                    profiler.dump_stats(profile)
                 print("changes", changes, *sorted(set(map(count_alive, pools))), flush=True)
 
         def connectionLost(self, reason: Any = None) -> None:
@@ -133,13 +116,7 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
 
 
 def measure(
-    members: int,
-    processes: int,
-    seconds: float,
-    options: list[str],
-    profile: str | None = None,
-    settling_seconds: float = SETTLING_SECONDS,
-    others: Sequence[Process] = (),
+    members: int, processes: int, seconds: float, options: list[str], settling_seconds: float, others: Sequence[Process]
 ) -> Figures:
     """Start the workers, and measure them. @param others: further processes that the pool uses, such as a proxy."""
     counts = [members // processes + (number < members % processes) for number in range(processes)]
@@ -150,32 +127,22 @@ def measure(
     try:
         for first, count in zip(firsts, counts, strict=True):  # one after the other: the first creates the CA
             flags = [*options, "--certificates", certificates.name]
-            flags += ["--profile", profile] if profile and not first else []
             workers.append(Worker("gossip_loopback", "--serve", str(first), str(count), str(members), *flags))
             addresses.append(workers[-1].receive())
         start_mb = sum(worker.resident_mb() for worker in workers)
-        before, started = [worker.cpu_seconds() for worker in workers], time.monotonic()
         for worker in workers:
             worker.send("join", *addresses[0][1:])
         for worker in workers:
             if worker.receive() != ["complete"]:
                 raise SystemExit("a worker sent an unexpected line")
-        join_seconds = time.monotonic() - started
-        join_cpu = sum(worker.cpu_seconds() for worker in workers) - sum(before)
         time.sleep(settling_seconds)
-        for worker in workers:
-            worker.send("idle")
         measured = [*workers, *others]
         before, started = [process.cpu_seconds() for process in measured], time.monotonic()
         time.sleep(seconds)
         shares = [cpu / (time.monotonic() - started) for cpu in cpu_seconds_since(measured, before)]
         figures = Figures(
-            join_seconds,
-            join_cpu,
             sum(shares[:processes]) / members,
-            max(share / count for share, count in zip(shares, counts, strict=False)),
             (sum(worker.resident_mb() for worker in workers) - start_mb) / members,
-            max(worker.peak_mb() for worker in workers),
             sum(shares[processes:]) / members,
         )
         for worker in workers:
@@ -190,31 +157,11 @@ def measure(
         certificates.cleanup()
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--members", type=int, default=100)
-    parser.add_argument("--processes", type=int, default=4)
-    parser.add_argument("--seconds", type=float, default=60.0)
-    parser.add_argument("--encrypt", action="store_true", help="encrypt the gossip")
-    parser.add_argument("--profile", metavar="FILE", help="profile the first process while it is idle")
-    parser.add_argument("--transport", default="direct", help="as in transports.lan")
-    parser.add_argument("--certificates", help=argparse.SUPPRESS)
-    parser.add_argument("--serve", type=int, nargs=3, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if options.serve:
-        serve(*options.serve, options)
-        return 0
-    flags = ["--transport", options.transport, *(["--encrypt"] if options.encrypt else [])]
-    figures = measure(options.members, options.processes, options.seconds, flags, options.profile)
-    print(
-        f"{options.members} members in {options.processes} processes: all see all after {figures.join_seconds:.2f} s,"
-        f" {figures.join_cpu_seconds:.2f} s of CPU\n"
-        f"idle for {options.seconds:.0f} s: {figures.member_cpu:.3%} of a core each,"
-        f" {figures.busiest_member_cpu:.3%} in the busiest process\n"
-        f"most memory of a process: {figures.peak_mb:.0f} MB"
-    )
-    return 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    parser = argparse.ArgumentParser(description="A worker process of benchmarks.transports.")
+    parser.add_argument("--encrypt", action="store_true", help="encrypt the gossip")
+    parser.add_argument("--transport", required=True, help="as in transports.lan")
+    parser.add_argument("--certificates", required=True)
+    parser.add_argument("--serve", type=int, nargs=3, required=True)
+    arguments = parser.parse_args()
+    serve(*arguments.serve, arguments)
