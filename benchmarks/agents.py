@@ -18,6 +18,8 @@ import time
 import urllib.request
 from pathlib import Path
 
+from txconsul.testing.supervisor import child_environment
+
 ROOT = Path(__file__).resolve().parent.parent
 #: The timeout of every wait.
 DEADLINE_SECONDS = 60.0
@@ -25,11 +27,7 @@ DEADLINE_SECONDS = 60.0
 CONNECTIONS = 16_000
 HTTP_PORT, DNS_PORT = 8500, 8600
 #: The environment of agents and commands: the code of this checkout, no CLI settings, and no update check of Consul.
-ENVIRONMENT = {
-    **{name: value for name, value in os.environ.items() if not name.startswith("CONSUL_")},
-    "PYTHONPATH": str(ROOT),
-    "CHECKPOINT_DISABLE": "1",
-}
+ENVIRONMENT = {**child_environment(), "PYTHONPATH": str(ROOT), "CHECKPOINT_DISABLE": "1"}
 #: Runs an agent under cProfile. That slows it down, so compare only shares of the time.
 PROFILED = """
 import cProfile, sys

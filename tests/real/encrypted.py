@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 from collections.abc import Sequence
 from typing import Any
 
 from tests.real.cluster import PATIENT
-from tests.real.process import AGENT, DEADLINE_SECONDS, PATIENT_GOSSIP, Process, ProcessTestCase
+from tests.real.process import AGENT, PATIENT_GOSSIP, Process, ProcessTestCase, fetch
 
 #: Everybody must have a certificate, and servers that of a server.
 VERIFIED = {"verify_incoming": True, "verify_outgoing": True, "verify_server_hostname": True}
@@ -42,22 +41,15 @@ class RealAgent:
 
     def ask(self, method: str, path: str, body: bytes | str | None = None) -> tuple[int, Any]:
         """Send a request. @return: the status, and the body as JSON, text or bytes."""
-        connection = http.client.HTTPConnection(self.host, 8500, timeout=DEADLINE_SECONDS)
-        try:
-            connection.request(method, f"/v1/{path}", body)
-            answer = connection.getresponse()
-            data = answer.read()
-            self.headers = {name.lower(): value for name, value in answer.getheaders()}
-        finally:
-            connection.close()
+        status, self.headers, data = fetch(self.host, 8500, method, f"/v1/{path}", body)
         try:
             text = data.decode()
         except ValueError:
-            return answer.status, data
+            return status, data
         try:
-            return answer.status, json.loads(text)
+            return status, json.loads(text)
         except ValueError:
-            return answer.status, text
+            return status, text
 
 
 class EncryptedTestCase(ProcessTestCase):

@@ -9,7 +9,6 @@ from __future__ import annotations
 import http.client
 import json
 import os
-import subprocess
 from itertools import count
 from random import Random
 from typing import Any
@@ -20,7 +19,7 @@ from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
 
 from tests.interop.consul.beside_consul import consul
-from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, ProcessTestCase, environment
+from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, Process, ProcessTestCase, environment
 from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import Read
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
@@ -267,13 +266,11 @@ class ServerTests(TestCase):
         program = consul()
         address = next(_ADDRESSES)
         access = f'acl {{ enabled = true, tokens {{ initial_management = "{_MANAGER.token}" }} }}'
-        process = subprocess.Popen(
+        process = Process(
             [program, "agent", "-dev", "-node", "theirs", "-bind", address, "-client", address, "-hcl", access],
+            cwd=".",
             env=environment(),
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
         )
-        self.addCleanup(process.wait)
         self.addCleanup(process.kill)
         pool = ConnectionPool(reactor, Dialer(DirectNetwork(reactor), no_tls))  # type: ignore[arg-type]
         self.addCleanup(pool.stop)

@@ -7,8 +7,6 @@ C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is
 from __future__ import annotations
 
 import os
-import subprocess
-import tempfile
 from io import BytesIO
 from typing import Any
 from unittest import SkipTest
@@ -18,7 +16,7 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
 
-from tests.real.process import DEADLINE_SECONDS, environment
+from tests.real.process import DEADLINE_SECONDS, Process, environment
 from txconsul.codec.gomsgpack import pack, unpack
 from txconsul.errors import CallTimedOut, RemoteError, ServerUnreachable
 from txconsul.net.direct import DirectNetwork
@@ -41,15 +39,8 @@ class ConsulTests(TestCase):
         program = os.environ.get("TXCONSUL_TEST_CONSUL")
         if not program:
             raise SkipTest("TXCONSUL_TEST_CONSUL is not set")
-        log = tempfile.TemporaryFile()  # noqa: SIM115
-        self.addCleanup(log.close)
-        process = subprocess.Popen(
-            [program, "agent", "-dev", "-bind", _ADDRESS, "-client", _ADDRESS],
-            env=environment(),
-            stdout=log,
-            stderr=log,
-        )
-        self.addCleanup(process.wait)
+        command = [program, "agent", "-dev", "-bind", _ADDRESS, "-client", _ADDRESS]
+        process = Process(command, cwd=".", env=environment())
         self.addCleanup(process.kill)
         network = DirectNetwork(reactor)
         self.peer = Peer("server", f"{_ADDRESS}:8300", "dc1")
