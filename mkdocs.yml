@@ -34,6 +34,7 @@ not_in_nav: |
 nav:
   - Home: README.md
   - docs/getting-started.md
+  - docs/tutorial.md
   - docs/concepts.md
   - Operate:
       - docs/configuration.md

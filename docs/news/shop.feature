@@ -1,1 +1,1 @@
-`examples/shop` is a small, whole application with its tests.
+A tutorial builds `examples/shop`, a small, whole application with its tests.

@@ -60,7 +60,7 @@ class TourTests(PageTestCase):
 
     def test_tour(self) -> None:
         """README's first commands, and then those up to the datacenter, write what the pages show."""
-        self.assertEqual(self.follow((ROOT / "README.md").read_text()), 3)
+        self.assertEqual(self.follow((ROOT / "README.md").read_text().partition("\n## ")[0]), 3)
         tour = PAGE.read_text().partition(DATACENTER)[0]
         self.assertGreater(self.follow(tour.partition(SECURED)[0]), 8)
         self.assertEqual(self.follow(tour.partition(MORE)[2]), 4)

@@ -161,7 +161,8 @@ class CommandTests(ProcessTestCase):
         """README's program prints what its comments say, with the plain Python and with the imitation."""
         if not (ROOT / "README.md").is_file():
             raise SkipTest("README.md is missing beside these tests")
-        (code,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+        section = (ROOT / "README.md").read_text().partition("\n## From Python\n")[2]
+        (code,) = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
         printed = re.findall(r"print\(.*\)  # (.*)", code)
         self.start_agent()
         self.comes(lambda: len(fetch(self.host, self.port, "GET", "/v1/health/service/consul?passing").json()), 1)
