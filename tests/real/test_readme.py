@@ -42,7 +42,9 @@ class ReadmeTests(ProcessTestCase):
         ((command, shown),) = blocks(text)
         arguments = shlex.split(command.removeprefix("$ PYTHONPATH=. twist "))
         env = {"PYTHONPATH": f".:{environment()['PYTHONPATH']}"}
-        server = self.run_program(*TWIST, *arguments, "-config-file", self.configuration(), env=env)
+        # Twisted reads the path at its import, so this process cannot be forked from a loaded one.
+        twist = (sys.executable, "-P", "-m", "twisted")
+        server = self.run_program(*twist, *arguments, "-config-file", self.configuration(), env=env)
         self.wait_until_it_serves(server)
         self.assertTrue(match_output(["...", shown, "..."], server.lines), server.output)
 
