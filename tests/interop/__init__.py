@@ -1,1 +1,1 @@
-"""Tests with clients that others wrote."""
+"""Tests with other people's programs and libraries."""

@@ -45,7 +45,8 @@ _PUBLIC = re.compile(r"^\| (`txconsul[^|]*) \| ([^|]*) \|", re.MULTILINE)
 
 def pages() -> list[Path]:
     """Every page of the documentation."""
-    return [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")), ROOT / "benchmarks" / "RESULTS.md"]
+    others = ("README.md", "benchmarks/RESULTS.md", "tests/README.md")
+    return [*(ROOT / name for name in others), *sorted((ROOT / "docs").rglob("*.md"))]
 
 
 def anchors(page: Path) -> set[str]:
