@@ -28,11 +28,15 @@ def tries(number: int) -> int:
     return max(1, round(number * _FACTOR))
 
 
-def seeds(search: str, number: int) -> list[int]:
-    """Return the seeds that have ever failed in the search with this name, and C{tries(number)} others."""
+def failed_seeds(search: str) -> list[int]:
+    """Return the seeds that have ever failed in the search with this name."""
     lines = map(str.split, (ROOT / "tests/simulation/failed_seeds.txt").read_text().splitlines())
-    failed = [int(words[1]) for words in lines if words[:1] == [search]]
-    return [*failed, *range(SEED_BASE, SEED_BASE + tries(number))]
+    return [int(words[1]) for words in lines if words[:1] == [search]]
+
+
+def seeds(search: str, number: int) -> list[int]:
+    """Return the L{failed_seeds} of a search, and C{tries(number)} others."""
+    return [*failed_seeds(search), *range(SEED_BASE, SEED_BASE + tries(number))]
 
 
 def long_search(test: Test) -> Test:

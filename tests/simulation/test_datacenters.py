@@ -12,7 +12,7 @@ from simulation.datacenters.mesh import MeshClient
 from simulation.datacenters.replication import ReplicatedWriter
 from simulation.invariants import InvariantViolated
 from simulation.seeds import simulate, simulate_all
-from tests import long_search, planted_error, seeds, slow
+from tests import failed_seeds, long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.tokens import remote_token_resolver
 from txconsul.door import token_resolver
@@ -42,10 +42,9 @@ class DatacentersTests(SynchronousTestCase):
         """Federations with random faults."""
         self.assertHolds(seeds("datacenters", 4))
 
-    @long_search
     def test_moreSeeds(self) -> None:
         """Worlds that once failed in rare ways. Each starts a federation of its own, which takes seconds."""
-        self.assertHolds(seeds("more-datacenters", 1))
+        self.assertHolds(failed_seeds("more-datacenters"))
 
     @long_search
     def test_layouts(self) -> None:

@@ -10,7 +10,7 @@ from simulation.ordinary.operator import OrdinarySetup
 from simulation.ordinary.steps import STEPS
 from simulation.ordinary.world import OrdinaryWorld
 from simulation.seeds import simulate
-from tests import long_search, planted_error, seeds, slow
+from tests import failed_seeds, long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.joining.server_search import ServerSearch
 from txconsul.agent.server.raft_data.checks import RaftData
@@ -108,6 +108,13 @@ class OrdinaryTests(SynchronousTestCase):
     def test_secured(self):
         """A secured server is replaced, and restored on a new machine."""
         self.assertPasses("secured")
+
+    @slow
+    def test_failedSeeds(self):
+        """Worlds that once failed."""
+        for seed in failed_seeds("ordinary"):
+            if report := simulate(seed, kind="ordinary"):
+                self.fail("\n" + report)
 
     @long_search
     def test_seeds(self):
