@@ -42,7 +42,7 @@ class ZonesTests(OperatedTestCase):
         """With the manual's settings, standbys take over for a removed voter and for a lost zone."""
         if not PAGE.is_file():
             self.skipTest("there is no documentation beside the tests")
-        section = PAGE.read_text().partition("\n## Redundancy zones\n")[2]
+        section = PAGE.read_text().partition("\n### Redundancy zones\n")[2]
         blocks = hcl.parse(section.partition("```hcl\n")[2].partition("```")[0])
         self.start_zones("aabbbcc", {name: block for name, (block,) in blocks.items()})
         self.wait(lambda: self.voters() == "abc" and self.state()["OptimisticFailureTolerance"] == 5)

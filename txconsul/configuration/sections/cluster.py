@@ -259,11 +259,9 @@ class ACL(Section, frozen=True, kw_only=True):
 class Connect(Section, frozen=True, kw_only=True):
     """C{connect}."""
 
-    enabled: bool = setting("Run the service mesh and its certificate authority.", "ConnectEnabled", True)
-    ca_provider: str = setting(
-        "Certificate authority of the mesh: `consul`, or the name of a plugin.", "ConnectCAProvider"
-    )
-    ca_config: Mapping[str, Any] = setting("Settings of the certificate authority.", "ConnectCAConfig")
+    enabled: bool = setting("Run the service mesh and its CA.", "ConnectEnabled", True)
+    ca_provider: str = setting("CA of the mesh: `consul`, or the name of a plugin.", "ConnectCAProvider")
+    ca_config: Mapping[str, Any] = setting("Settings of the CA.", "ConnectCAConfig")
     enable_mesh_gateway_wan_federation: bool = setting(
         "Reach the servers of other datacenters [through mesh gateways](mesh/datacenters.md).",
         "ConnectMeshGatewayWANFederationEnabled",

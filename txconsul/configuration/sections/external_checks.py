@@ -13,7 +13,7 @@ class ExternalChecksSection(Section, frozen=True, kw_only=True):
     allowed_cidrs: Networks = setting(
         "Networks (CIDR) that these checks may reach; empty: all. Loopback and link-local ones only if listed."
     )
-    ca_file: str = setting("Authorities that these checks trust.", otherwise="the system's")
+    ca_file: str = setting("CAs that these checks trust.", otherwise="the system's")
     passing_threshold: Unsigned = setting("Additional successes before such a check is passing.")
     critical_threshold: Unsigned = setting("Additional failures before such a check is critical.")
     node_probe_interval: SecondOrMore = setting("Interval of pings to nodes with `external-probe`.", default="10s")
