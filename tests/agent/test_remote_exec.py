@@ -31,6 +31,7 @@ from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.remote_exec import OUTAGE_SECONDS, OVERDUE_SECONDS
+from txconsul.storage.disk_thread import Inline
 
 SECOND = 1_000_000_000
 
@@ -61,7 +62,7 @@ class CommandTests(SynchronousTestCase):
         self.served = Served()
         self.programs: list[FakeProgram] = []
         self.problem: CannotStartProgram | None = None
-        self.commands = RemoteExec(self.served.door, "dc1", "n1", self.start, self.served.clock)
+        self.commands = RemoteExec(self.served.door, "dc1", "n1", self.start, self.served.clock, Inline())
         self.commands.startService()
         self.served.call("Catalog.Register", RegisterRequest(datacenter="dc1", node="n1", address="10.0.0.1"))
         session = Session(node="n1", behavior="delete", node_checks=())

@@ -14,7 +14,6 @@ import os
 import posixpath
 import tempfile
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -49,6 +48,7 @@ from txconsul.records.remote_exec import (
     CommandEvent,
     CommandSpec,
 )
+from txconsul.storage.disk_thread import Worker
 
 #: The exit code that is written when a command did not start, or its output could not be stored.
 FAILED = 255
@@ -76,12 +76,16 @@ class RemoteExec(Service):
     jobs = NoJob("it works for the command exec, which gets its errors")
     _log = Logger("txconsul.agent")
 
-    def __init__(self, door: ICaller, datacenter: str, node: str, start: Start, clock: IReactorTime) -> None:
+    def __init__(
+        self, door: ICaller, datacenter: str, node: str, start: Start, clock: IReactorTime, worker: Worker
+    ) -> None:
         """
         @param door: stores the output.
         @param node: the agent's name.
         @param start: starts a program.
+        @param worker: writes and deletes the files of scripts.
         """
+        self._worker = worker
         self._door = door
         self._datacenter = datacenter
         self._node = node
@@ -145,7 +149,7 @@ class RemoteExec(Service):
         """Run a command until it ends. @return: its exit code."""
         script = ""
         try:
-            script = _write_script(spec.script) if spec.script else ""
+            script = await self._worker.run(_write_script, spec.script) if spec.script else ""
             args = list(spec.args or ()) or _shell_arguments(script or spec.command)
             self._log.info("running remote exec job: args={args}", args=ascii(args))
             pieces = Pieces(self._clock)
@@ -156,8 +160,7 @@ class RemoteExec(Service):
             return FAILED
         finally:
             if script:
-                with suppress(OSError):
-                    os.unlink(script)
+                self._worker.run(os.unlink, script).addErrback(lambda reason: reason.trap(OSError))
 
     async def _upload_output(self, job: CommandEvent, spec: CommandSpec, program: Program, pieces: Pieces) -> int:
         pieces.hold = program.hold

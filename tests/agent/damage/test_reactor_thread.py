@@ -14,7 +14,9 @@ from tests import slow
 from tests.agent.damage.deployments import ALONE, AUTO_ENCRYPT, INVITATION, THREE, Deployment, Kind
 from tests.agent.damage.disk_agents import without_threads
 from tests.storage.held_worker import HeldWorker
+from txconsul.agent.local import check_settings
 from txconsul.agent.server import stores
+from txconsul.children import CannotStartProgram
 from txconsul.storage import file_writer
 from txconsul.storage.large_files import QUEUED_BYTES_MAX, WriteQueue
 
@@ -30,6 +32,7 @@ OF_THE_START = {"lock", "format", "node-id", "peers.info"}
 _CHANGES = "write pwrite ftruncate posix_fallocate fsync fdatasync rename replace unlink remove mkdir rmdir chmod link"
 _SETTINGS = """
 raft_trailing_logs = 1
+disable_remote_exec = false
 kv_events { enabled = true }
 snapshot_agent { snapshot { interval = "30s" retain = 1 } local_storage { path = "FOLDER/archives" } }
 """
@@ -179,4 +182,22 @@ class ReactorThreadTests(SynchronousTestCase):
                 agent.do("PUT", path, body, own.root)
         own.server.do("POST", "operator/keyring", {"Key": "A" * 43 + "="}, own.root)
         own.cluster.advance(15)
+        self.assertOnlyThreadsWrote()
+
+    def test_script(self):
+        """The script of C{exec} is written and deleted."""
+        scripts = []
+
+        def start(words, output):
+            scripts.append((words[-1], Path(words[-1]).read_bytes()))
+            raise CannotStartProgram("not in this test")
+
+        self.patch(check_settings, "program_starter", lambda clock: start)
+        own = self.deploy(Kind(AUTO_ENCRYPT, ALONE))
+        own.server.do("PUT", "agent/token/agent", {"Token": own.root}, own.root)
+        session = own.server.call("PUT", "session/create", {"NodeChecks": []}, own.root).json()["ID"]
+        own.server.do("PUT", f"kv/_rexec/{session}/job", {"Script": "dHJ1ZQ=="}, own.root)
+        own.server.do("PUT", "event/fire/_rexec", {"Prefix": "_rexec", "Session": session}, own.root)
+        own.cluster.advance(5)
+        self.assertEqual([(os.path.exists(path), content) for path, content in scripts], [(False, b"true")])
         self.assertOnlyThreadsWrote()

@@ -7,8 +7,6 @@ Source: the documentation of Consul's cloud auto-join and of go-netaddrs.
 
 from __future__ import annotations
 
-from tempfile import TemporaryFile
-
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 
@@ -23,6 +21,7 @@ from txconsul.errors import Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
 from txconsul.plugins import PluginError
+from txconsul.system.files import unnamed_file
 
 #: Timeout for a program or a provider, so that one that hangs does not block the other entries.
 SECONDS_MAX = 60.0
@@ -114,7 +113,7 @@ class Discovery:
         if not arguments:
             raise CannotDiscover("exec= names no program")
         output = OutputTail(OUTPUT_BYTES_MAX)
-        with TemporaryFile() as errors:
+        with unnamed_file() as errors:
             try:
                 program = self._start(arguments, output, stderr=errors)
             except CannotStartProgram as error:

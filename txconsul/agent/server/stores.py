@@ -59,7 +59,7 @@ class Stores(NamedTuple):
     @ivar archives: writes and verifies the archives of scheduled snapshots, which may take minutes.
     @ivar verify_archive: restores such an archive into an empty state.
     @ivar files: writes the agent's registrations and tokens, and reads the data directory for requests.
-    @ivar configuration: reads the configuration and the UI's files, which may be on another disk.
+    @ivar configuration: for the configuration, the UI's files and the scripts of C{exec}, which may be on another disk.
     @ivar audit: writes the audit log, likewise.
     @ivar votes: writes term and vote to C{stable}.
     @ivar plugins: runs what blocks for the plugin of the certificate authority, which may hang.

@@ -112,7 +112,9 @@ class LocalParts:
         if not configuration.disable_remote_exec:
             from txconsul.agent.remote_exec import RemoteExec
 
-            commands = RemoteExec(as_agent, datacenter, node, self.check_environment.start, clock)
+            commands = RemoteExec(
+                as_agent, datacenter, node, self.check_environment.start, clock, basic.stores.configuration
+            )
             commands.setServiceParent(basic.parent)
             run_command = commands.run
         leader_changed = self.catalog.anti_entropy.leader_changed
