@@ -32,7 +32,7 @@ class FileCATests(CAProviderContract, TestCase):
 
     def make_factory(self) -> Any:
         names: dict[str, Any] = {"__name__": __name__}
-        exec(examples("A certificate authority")[0], names)
+        exec(examples("A CA")[0], names)
         return names["file_ca"]
 
     def test_secondaryDatacenter(self) -> None:
