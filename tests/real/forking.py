@@ -181,6 +181,7 @@ def _run(arguments: list[str], cwd: str, env: dict[str, str], files: list[int]) 
     os.chdir(cwd)
     os.environ.clear()
     os.environ.update(env)
+    tempfile.tempdir = None  # the program may have another TMPDIR
     time.tzset()
     sys.argv = arguments
     try:

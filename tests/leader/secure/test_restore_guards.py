@@ -16,6 +16,7 @@ from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetad
 from txconsul.records.secure.cluster import DNS_POLICY_ID, SERVER, ForgottenDatacenter, KnownDatacenter
 from txconsul.state.acl.tokens import BOOTSTRAP_INDEX
 from txconsul.steps import finish
+from txconsul.storage.large_files import ScratchFile
 
 
 class RestoreTests(FoundedTestCase):
@@ -26,11 +27,11 @@ class RestoreTests(FoundedTestCase):
         self.setUp()
 
     def restore(self):
-        target = BytesIO()
+        target = ScratchFile()
         done = Deferred.fromCoroutine(SecuredRestore(self.writer)(BytesIO(self.snapshot), target, succeed))
         self.clock.pump([0.01] * 20)
         self.successResultOf(done)
-        finish(self.served.machine.restore(BytesIO(target.getvalue())))
+        finish(self.served.machine.restore(self.successResultOf(target.finish())))
 
     def has_token(self, secret):
         return self.server.store.acl_tokens.with_secret(secret)[1] is not None
