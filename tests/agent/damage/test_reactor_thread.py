@@ -32,7 +32,6 @@ OF_THE_START = {"lock", "format", "node-id", "peers.info"}
 _CHANGES = "write pwrite ftruncate posix_fallocate fsync fdatasync rename replace unlink remove mkdir rmdir chmod link"
 _SETTINGS = """
 raft_trailing_logs = 1
-disable_remote_exec = false
 kv_events { enabled = true }
 snapshot_agent { snapshot { interval = "30s" retain = 1 } local_storage { path = "FOLDER/archives" } }
 """
@@ -100,14 +99,14 @@ class ReactorThreadTests(SynchronousTestCase):
         if callers and not EXEMPT.keys() & callers:
             self.faults.add(f"{call} in {' < '.join(callers[:8])}")
 
-    def deploy(self, kind):
+    def deploy(self, kind, settings=""):
         """Start a cluster that has joined, registered services, set tokens, saved snapshots and stopped before."""
         self.own = own = Deployment(self.folder, kind, 1)
         self.addCleanup(own.stop)
         self.addCleanup(self.release)
         for server in own.cluster.servers:
             (server.folder / "archives").mkdir()
-            self.configure(server, "more", _SETTINGS)
+            self.configure(server, "more", _SETTINGS + settings)
         own.start()
         own.server.do("PUT", "kv/ready", b"1", own.root)
         return own
@@ -193,7 +192,7 @@ class ReactorThreadTests(SynchronousTestCase):
             raise CannotStartProgram("not in this test")
 
         self.patch(check_settings, "program_starter", lambda clock: start)
-        own = self.deploy(Kind(AUTO_ENCRYPT, ALONE))
+        own = self.deploy(Kind(AUTO_ENCRYPT, ALONE), "disable_remote_exec = false")
         own.server.do("PUT", "agent/token/agent", {"Token": own.root}, own.root)
         session = own.server.call("PUT", "session/create", {"NodeChecks": []}, own.root).json()["ID"]
         own.server.do("PUT", f"kv/_rexec/{session}/job", {"Script": "dHJ1ZQ=="}, own.root)
