@@ -61,7 +61,11 @@ class ProcessStatus:
     """The result of the process's start, and its exit status. Get it from L{process_status} in C{startService}."""
 
     def __init__(self, reactor: IReactor, twistd: Any) -> None:
-        """@param twistd: its runner; None under another program."""
+        """
+        Take over the report of a daemon's start, if its command waits for one.
+
+        @param twistd: its runner; None under another program.
+        """
         self._reactor = reactor
         self._twistd = twistd
         self._starting = 0

@@ -261,7 +261,11 @@ class _AgentProcess(MultiService):
             give_to_user(os.path.join(self._directory, data_dir))
 
     def startService(self) -> None:
-        """@raise SystemExit: under C{twist}, the data directory or the log file cannot be used."""
+        """
+        Make the agent, and start it.
+
+        @raise SystemExit: under C{twist}, the data directory or the log file cannot be used.
+        """
         process_status(self._reactor).starting()
         has_moved = self._directory != os.getcwd() and os.access(self._directory, os.X_OK, effective_ids=True)
         try:

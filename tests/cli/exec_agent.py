@@ -23,7 +23,7 @@ DIRECTORY = "_rexec/s-1/"
 def use_clock(test: SynchronousTestCase) -> Clock:
     """Give the command a clock that advances only while it or an L{ExecAgent} waits."""
     clock = Clock()
-    test.patch(exec, "time", SimpleNamespace(monotonic=clock.seconds, sleep=clock.advance))
+    test.patch(exec, "time", SimpleNamespace(monotonic=clock.seconds, sleep=clock.advance, clock=clock))
     return clock
 
 
@@ -73,6 +73,6 @@ class ExecAgent:
             if isinstance(step, dict):
                 self.keys |= {DIRECTORY + name: value for name, value in step.items()}
             else:
-                exec.time.sleep(step)
+                exec.time.clock.advance(step)
             return answer(json.dumps(sorted(name for name in self.keys if name.startswith(key))), X_Consul_Index="7")
         return answer(json.dumps([{"Key": key, "Value": b64encode(self.keys[key]).decode()}]))

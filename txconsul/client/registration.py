@@ -43,7 +43,11 @@ class Registration(Block[Mode]):
     """
 
     def __init__(self, connection: Connection, definition: Mapping[str, object], drain: float, ttl: float) -> None:
-        """@param definition: for the agent, without the field C{Check}."""
+        """
+        Prepare a registration, without sending it.
+
+        @param definition: for the agent, without the field C{Check}.
+        """
         if not ttl > 0:
             raise ValueError(f"ttl must be more than 0 seconds, not {ttl}")
         self.id = str(definition["ID"])

@@ -27,7 +27,11 @@ class WriteQueue:
     """The pieces of one file that are not written yet. All that arrive during a write go into the next one."""
 
     def __init__(self, worker: Worker, append: Callable[[bytes], object]) -> None:
-        """@param append: writes the next bytes, in the thread. After an error, it is not called again."""
+        """
+        Make an empty queue.
+
+        @param append: writes the next bytes, in the thread. After an error, it is not called again.
+        """
         self._worker = worker
         self._append: Callable[[bytes], object] | None = append  # None after the end, so that no cycle is left
         self._pieces: deque[bytes] = deque()

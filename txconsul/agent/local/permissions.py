@@ -37,6 +37,8 @@ class Permissions:
         failed_deregistrations: Mapping[tuple[str, str], NodeService | HealthCheck],
     ) -> None:
         """
+        Make the permissions for the services and checks of one node.
+
         @param unmerged: returns a service without the values of config entries.
         @param failed_deregistrations: what was removed, but can be deregistered again, by kind and ID.
         """

@@ -37,7 +37,11 @@ class MemberLog:
     """Logs the changes of one pool's members, and summarizes them if there are many."""
 
     def __init__(self, pool: GossipPool, area: str) -> None:
-        """@param area: C{LAN} or C{WAN}."""
+        """
+        Make the log for one pool.
+
+        @param area: C{LAN} or C{WAN}.
+        """
         self._pool = pool
         self._area = area
         self._intervals: dict[tuple[str, str], _Interval] = {}

@@ -36,7 +36,11 @@ class MeshCredentials:
         self._trust_domain = ""
 
     def check_direction(self, direction: str, upstream: str = "") -> None:
-        """@raise PermissionDenied: only Envoy supports a requirement for connections in this direction."""
+        """
+        Check that connections in one direction can meet their requirements.
+
+        @raise PermissionDenied: only Envoy supports a requirement for connections in this direction.
+        """
         if reason := self.requirements.refusal_reason(direction, upstream):
             raise PermissionDenied(f"{direction.lower()} connections are refused: {reason}")
 
@@ -52,7 +56,11 @@ class MeshCredentials:
         return peer
 
     def verify(self, uris: Sequence[str], service: str, datacenter: str) -> None:
-        """@raise TxconsulError: the URIs of a verified certificate are not those of this upstream."""
+        """
+        Verify that the other side of a connection is the expected upstream.
+
+        @raise TxconsulError: the URIs of a verified certificate are not those of this upstream.
+        """
         peer = self.identify(uris)
         if peer != (expected := ServiceID(peer.host, datacenter.lower(), service)):
             raise PermissionDenied(f"{peer} answers instead of {expected.path()}")

@@ -29,6 +29,8 @@ class MeshIdentity(MeshCredentials, Service):
 
     def __init__(self, agent: ProxyAgent, service: str, on_change: Callable[[], object], proxy_id: str = "") -> None:
         """
+        Make an identity that has no certificate until it runs.
+
         @param service: the service of the certificate.
         @param on_change: called when the certificates or the requirements have changed.
         @param proxy_id: that of the proxy's registration. The agent then keeps all that this proxy needs.

@@ -39,7 +39,11 @@ class ProxyAgent(Part[Asynchronous]):
     """
 
     def __init__(self, network: INetwork, agent: ClientSettings | Connection) -> None:
-        """@param agent: with settings, C{HTTP_PROXY} is ignored."""
+        """
+        Use a connection to the agent, or make one from settings.
+
+        @param agent: with settings, C{HTTP_PROXY} is ignored.
+        """
         if not isinstance(agent, Connection):
             settings = agent._replace(prefix=quote(agent.prefix, errors="surrogateescape"))
             agent = Connection([settings], {}, _OPTIONS, network)

@@ -57,7 +57,11 @@ class SourceIdentity(MeshCredentials, Part[Asynchronous]):
         return MeshDestination(self, self.outgoing, service, datacenter)
 
     def require(self, upstream: str) -> None:
-        """@raise TxconsulError: this service cannot or may not connect to an upstream."""
+        """
+        Check that this service has its certificates, and can connect to an upstream.
+
+        @raise TxconsulError: this service cannot or may not connect to an upstream.
+        """
         if self._problem:
             raise Unavailable(f"cannot connect as {self.service!r}: {self._problem}")
         self.check_direction(OUTBOUND, upstream)

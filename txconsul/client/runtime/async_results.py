@@ -133,7 +133,11 @@ class ReactorResult(_AwaitableDeferred[T]):
     """The result of work in a reactor. A task can await it if the reactor uses the task's event loop."""
 
     def __init__(self, source: Deferred[T], reactor: object) -> None:
-        """@param source: is not cancelled with this Deferred."""
+        """
+        Pass on the result of another Deferred.
+
+        @param source: is not cancelled with this Deferred.
+        """
         super().__init__()
         self._reactor = reactor
         source.chainDeferred(self)

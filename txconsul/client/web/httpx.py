@@ -95,6 +95,8 @@ class _Transport(Generic[Pool]):
         **options: Any,
     ) -> None:
         """
+        Make a transport that starts its watches at the first request.
+
         @param source: the caller's own service. With it, services are called in the mesh, with its certificate.
         @param make_client: makes the client for the watches, which the transport closes.
         @param domain: the end of the names of services.

@@ -62,6 +62,8 @@ class InstanceLists:
 
     def __init__(self, make_client: Callable[[], Client], watches_max: int, source: str | None = None) -> None:
         """
+        Begin without watches.
+
         @param watches_max: a further watch ends the one that was not used for the longest time.
         @param source: the caller's service in the mesh; None for instances outside the mesh.
         """
