@@ -6,6 +6,7 @@ import contextlib
 import os
 import signal
 import socket
+from pathlib import Path
 
 from twisted.trial.unittest import SkipTest
 
@@ -57,6 +58,10 @@ class RunnerTests(ProcessTestCase):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             os.kill(int(self.pid_file.read_text()), number)
 
+    def daemon_handles(self, number: int) -> bool:
+        status = Path(f"/proc/{int(self.pid_file.read_text())}/status").read_text()
+        return bool(int(status.partition("SigCgt:")[2].split()[0], 16) >> (number - 1) & 1)
+
     def start(self, runner: str, service: str) -> Process:
         if runner == "uid" and os.getuid():
             raise SkipTest("needs root")
@@ -85,6 +90,8 @@ class RunnerTests(ProcessTestCase):
         process = self.start(runner, service)
         self.assertEqual(process.wait(), 0, process.output)
         socket.create_connection((self.bind_host, PORT)).close()
+        # twistd's command returns before the reactor handles signals. An earlier SIGTERM would leave the PID file.
+        until(lambda: self.daemon_handles(signal.SIGTERM), lambda: "the daemon has no handler for SIGTERM")
         self.signal_daemon(signal.SIGTERM)
         until(lambda: not self.pid_file.exists(), lambda: "the daemon does not stop")
         self.assertNotIn("Traceback", (self.directory / "twistd.log").read_text())
