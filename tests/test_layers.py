@@ -80,6 +80,7 @@ OWNERS = {
     "cli.api_client": "cli.command_call",
     "gossip.pool": "gossip.protocol",
     "http.connection": "http.streaming",
+    "http.http2_connection": "http.http2_stream",
     "http.parser": "http.request",
     "http.server": "http.connection http.connection_time_limits http.http2_connection",
     "rpc.raft.transport": "rpc.raft.responder",

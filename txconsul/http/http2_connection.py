@@ -1,5 +1,5 @@
 """
-One connection of HTTP/2. Each stream is the transport of an L{HTTPConnection} that serves a single request.
+One connection of HTTP/2. Each stream is the transport of an C{HTTPConnection} that serves a single request.
 
 So requests have one parser, one set of limits and timeouts, and one way to be cancelled. This module adds the limits
 for what the streams of a client hold together, and shares the time of a turn among them.
@@ -21,9 +21,9 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved
 from txconsul.grpc import http2
 from txconsul.grpc.http2 import HTTP2Frames, HTTP2Stream
-from txconsul.http.connection import HTTPConnection
 from txconsul.http.deadlines import Deadlines
-from txconsul.http.http2_headers import FIELDS_MAX, Fields, HeaderDecoder, request_head, response_headers
+from txconsul.http.http2_headers import FIELDS_MAX, Fields, HeaderDecoder, request_head
+from txconsul.http.http2_stream import RequestStream
 from txconsul.http.request import Request, RequestUnreadable
 from txconsul.steps import RESPONSE_SLICE_SECONDS, Steps
 
@@ -64,93 +64,8 @@ class AddressUsage(Struct):
     held: int = 0
 
 
-class _RequestStream(HTTP2Stream):
-    """
-    A stream, as the transport of the L{HTTPConnection} that handles its request.
-
-    @ivar left: the missing bytes of the request's body; None if its length is unknown.
-    @ivar is_lingering: the response is sent, and the rest of the request is read and dropped. After a reset, curl would
-        not show the response.
-    @ivar withheld: received bytes that are not acknowledged, because the handler has paused.
-    @ivar held: the bytes that count for the limits; C{counted_body} and C{counted_response} are parts of them.
-    """
-
-    __slots__ = (
-        "connection",
-        "counted_body",
-        "counted_response",
-        "handler",
-        "has_head",
-        "has_request",
-        "has_response",
-        "held",
-        "is_lingering",
-        "is_open",
-        "is_reading",
-        "left",
-        "unsent",
-        "withheld",
-    )
-
-    def __init__(self, number: int, connection: HTTP2Connection, handler: HTTPConnection, has_request: bool) -> None:
-        super().__init__(number)
-        self.connection = connection
-        self.handler = handler
-        self.has_request = has_request
-        self.has_head = self.has_response = self.is_lingering = False
-        self.is_open = self.is_reading = True
-        self.left: int | None = None
-        self.held = self.withheld = self.counted_body = self.counted_response = 0
-        self.unsent = b""
-
-    def start(self, head: bytes) -> None:
-        """Give the handler the head of its only request."""
-        self.handler.dataReceived(head)
-        self.handler.close_soon()
-
-    def write(self, data: bytes) -> None:
-        """Send a part of the response. The first one has the whole head."""
-        if not self.is_open:
-            return
-        if not self.has_head:
-            head, _, data = data.partition(b"\r\n\r\n")
-            self.has_head = not head.startswith(b"HTTP/1.1 100")
-            self.connection.send_headers(self, response_headers(head))
-        self.connection.send_body(self, data)
-
-    def loseConnection(self) -> None:
-        """End the stream after what was written."""
-        if not self.has_head:
-            self.abortConnection()
-        elif self.is_open and not self.has_response:
-            self.has_response = True
-            self.connection.send_body(self, b"")
-
-    def abortConnection(self) -> None:
-        """Reset the stream."""
-        self.connection.reset(self, http2.NO_ERROR if self.is_lingering else http2.INTERNAL_ERROR)
-
-    def pauseProducing(self) -> None:
-        """Acknowledge no more of the request's body."""
-        self.is_reading = False
-
-    def resumeProducing(self) -> None:
-        """Let the client continue with the request's body."""
-        self.is_reading = True
-        if self.withheld and self.is_open:
-            self.connection.acknowledge(None if self.has_request else self, self.withheld)
-            self.withheld = 0
-            self.connection.wait_for_turn()
-
-    def registerProducer(self, producer: object, streaming: bool) -> None:
-        """Do nothing: the producer is always the handler."""
-
-    def unregisterProducer(self) -> None:
-        """Do nothing: a handler with a whole response is not paused or resumed."""
-
-
 @implementer(IPushProducer)
-class HTTP2Connection(HTTP2Frames[_RequestStream]):
+class HTTP2Connection(HTTP2Frames[RequestStream]):
     """
     The protocol of a connection whose client has chosen HTTP/2.
 
@@ -173,12 +88,12 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         self._usage = AddressUsage()
         self._held = self._held_headers = self._unwritten = self._last_number = 0
         #: The streams that wait for the connection's window or the transport, and those that wait for their own window.
-        self._ready: dict[_RequestStream, None] = {}
-        self._blocked: dict[_RequestStream, None] = {}
+        self._ready: dict[RequestStream, None] = {}
+        self._blocked: dict[RequestStream, None] = {}
         #: The heads of the requests that have not started.
-        self._unstarted: dict[_RequestStream, bytes] = {}
+        self._unstarted: dict[RequestStream, bytes] = {}
         #: Closed streams whose handlers do not know it yet.
-        self._ended: deque[_RequestStream] = deque()
+        self._ended: deque[RequestStream] = deque()
         self._idle_frames_left: float = IDLE_FRAMES_MAX
         self._counted_at = self._turn_ends = self._clock.seconds()
         self._timing: Deadlines[Any] | None = None
@@ -353,7 +268,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             self._set_deadline(None)
         handler = self._server.connect(self._server, self._client, self.host)
         handler.is_stream = True
-        stream = self.streams[number] = _RequestStream(number, self, handler, is_last)
+        stream = self.streams[number] = RequestStream(number, self, handler, is_last)
         self._usage.streams += 1
         handler.makeConnection(stream)  # type: ignore[arg-type]  # it has what the handler uses
         try:
@@ -382,7 +297,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             self.send_reset(stream.number, http2.NO_ERROR)
         self.on_idle_frame()
 
-    def on_data(self, stream: _RequestStream, data: bytes, size: int) -> None:
+    def on_data(self, stream: RequestStream, data: bytes, size: int) -> None:
         stream.withheld += size
         if stream.has_request or (stream.left is not None and len(data) > stream.left):
             self._refuse(stream, http2.PROTOCOL_ERROR)
@@ -391,7 +306,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         stream.counted_body += counted
         self._hold(stream, counted)
         if counted and self._holds_too_much():
-            self._shed(stream)
+            self._abort_for_memory(stream)
             return
         if stream.left is not None:
             stream.left -= len(data)
@@ -402,7 +317,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         if stream.is_reading or stream.has_response:
             stream.resumeProducing()
 
-    def on_end(self, stream: _RequestStream) -> None:
+    def on_end(self, stream: RequestStream) -> None:
         if stream.has_request or (stream.left and not stream.has_head):
             self._refuse(stream, http2.PROTOCOL_ERROR)
             return
@@ -412,7 +327,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         elif stream.left is None:
             stream.handler.dataReceived(b"0\r\n\r\n")
 
-    def on_reset(self, stream: _RequestStream, code: int) -> None:
+    def on_reset(self, stream: RequestStream, code: int) -> None:
         self._end(stream)
 
     def on_going_away(self, code: int, last_number: int) -> None:
@@ -432,7 +347,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
 
     # ---- responses ----
 
-    def send_body(self, stream: _RequestStream, data: bytes) -> None:
+    def send_body(self, stream: RequestStream, data: bytes) -> None:
         """Send what the windows and the transport allow. The stream keeps the rest, and its handler is paused."""
         self.wait_for_turn()
         data, at = stream.unsent + data, 0
@@ -452,7 +367,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             stream.counted_response = size
             self._hold(stream, grown)
         if grown > 0 and self._holds_too_much():
-            self._shed(stream)
+            self._abort_for_memory(stream)
         elif stream.has_response and not stream.unsent:
             self.send_data(stream, b"", is_last=True)
             self._idle_frames_left += 2
@@ -473,7 +388,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         self._unwritten = 0
         super().write_frames()
 
-    def on_window(self, stream: _RequestStream | None) -> None:
+    def on_window(self, stream: RequestStream | None) -> None:
         if stream is None:
             if self._blocked:
                 self._ready.update(self._blocked)
@@ -498,7 +413,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
 
     # ---- memory ----
 
-    def _hold(self, stream: _RequestStream, size: int) -> None:
+    def _hold(self, stream: RequestStream, size: int) -> None:
         stream.held += size
         self._count(size)
 
@@ -512,7 +427,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             limit > 0 and self._usage.held > max(limit * ADDRESS_BYTES, HELD_BYTES_MAX)
         )
 
-    def _shed(self, stream: _RequestStream) -> None:
+    def _abort_for_memory(self, stream: RequestStream) -> None:
         self._server.log.warn(
             self.host,
             "Request aborted: the client's streams hold too much: client={client}",
@@ -524,17 +439,17 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
 
     # ---- closing ----
 
-    def _refuse(self, stream: _RequestStream, code: int) -> None:
+    def _refuse(self, stream: RequestStream, code: int) -> None:
         self.reset(stream, code)
         self.on_idle_frame()
 
-    def reset(self, stream: _RequestStream, code: int) -> None:
+    def reset(self, stream: RequestStream, code: int) -> None:
         """Close a stream before its end."""
         if stream.is_open:
             self.send_reset(stream.number, code)
             self._end(stream)
 
-    def _end(self, stream: _RequestStream) -> None:
+    def _end(self, stream: RequestStream) -> None:
         """Close a stream. Its handler learns that later, as from any transport, since it may be the caller."""
         stream.is_open, stream.unsent = False, b""
         del self.streams[stream.number]
@@ -547,7 +462,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         self._ended.append(stream)
         self.wait_for_turn()
 
-    def _release(self, stream: _RequestStream) -> None:
+    def _release(self, stream: RequestStream) -> None:
         self._usage.streams -= 1
         stream.handler.connectionLost()
 
