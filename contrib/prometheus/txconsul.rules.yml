@@ -79,7 +79,7 @@ groups:
         expr: min(consul_mesh_active_root_ca_expiry) < 30 * 86400 or min(consul_mesh_active_signing_ca_expiry) < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: A certificate of the mesh's authority expires in {{ $value | humanizeDuration }}.
+          summary: A certificate of the mesh's CA expires in {{ $value | humanizeDuration }}.
       - alert: ConsulDiskIsFull
         expr: consul_data_dir_full == 1
         labels: {severity: critical}
@@ -123,7 +123,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The mesh's authority cannot sign certificates at {{ $labels.instance }}.
+          summary: The mesh's CA cannot sign certificates at {{ $labels.instance }}.
       - alert: ConsulDatacenterFails
         expr: consul_probe_failing{name="datacenter"} == 1
         for: 1m

@@ -66,17 +66,17 @@ class AgentsAuthorityTests(SynchronousTestCase):
         other = self.found()
         root = other.authority.roots[0]
         link = authority.link(self.first_root, root, other.private_key, NOW, self.entropy)
-        self.assertIn("not from the expected authority", self.problem(self.sign(cluster=other), root, link))
+        self.assertIn("not from the expected CA", self.problem(self.sign(cluster=other), root, link))
 
     def test_forgedIssuer(self):
         """The name of the real root is not enough."""
         forged = replace(self.cluster, private_key=self.key)
-        self.assertIn("not from the expected authority", self.problem(self.sign(cluster=forged)))
+        self.assertIn("not from the expected CA", self.problem(self.sign(cluster=forged)))
 
     def test_agentCannotSign(self):
         own = self.sign("client")
         forged = replace(self.cluster, private_key=self.key, authority=replace(self.cluster.authority, roots=(own,)))
-        self.assertIn("not from the expected authority", self.problem(self.sign(cluster=forged), own))
+        self.assertIn("not from the expected CA", self.problem(self.sign(cluster=forged), own))
 
     def test_links(self):
         """The first root verifies certificates until its own link is dropped."""
@@ -85,7 +85,7 @@ class AgentsAuthorityTests(SynchronousTestCase):
         self.assertEqual(self.problem(self.sign()), "")
         self.rotate(1)
         self.assertEqual(len(self.cluster.authority.links), LINKS_MAX)
-        self.assertIn("not from the expected authority", self.problem(self.sign()))
+        self.assertIn("not from the expected CA", self.problem(self.sign()))
 
     def test_numberOfLinks(self):
         """No link is dropped below the limit."""

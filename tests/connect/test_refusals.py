@@ -51,7 +51,7 @@ class ChainTests(SynchronousTestCase):
     def test_expiredLink(self):
         """A link counts only while it is valid. Only the expected root's dates are blamed on the clocks."""
         later = with_new_root(self.cluster, NOW, self.entropy)
-        for now, cause in ((NOW, ""), (NOW / 2, "its certificate is not from the expected authority")):
+        for now, cause in ((NOW, ""), (NOW / 2, "its certificate is not from the expected CA")):
             bridge = link(
                 later.authority.roots[-1], later.authority.roots[0], self.cluster.private_key, now, self.entropy
             )

@@ -83,7 +83,7 @@ class SetupConnectionTests(SynchronousTestCase):
         inside = []
         self.patch(server._SetupConnection, "dataReceived", lambda connection, data: inside.append(data))
         for identity, cause in (
-            (self.identity_of(self.found()), "not from the expected authority"),
+            (self.identity_of(self.found()), "not from the expected CA"),
             (self.identity_of(self.cluster, "client"), "not valid for server.dc1.consul"),
             (self.identity_of(self.cluster, now=NOW - 31 * 86400), "has expired"),
         ):

@@ -92,8 +92,8 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("config", "write"): CommandRow("Write a configuration entry", ".commands.mesh.config:write"),
     ("connect",): CommandRow("Manage the service mesh and run its proxies"),
     ("connect", "ca"): CommandRow("Configure the mesh's certificate authority"),
-    ("connect", "ca", "get-config"): CommandRow("Show the authority's configuration", ".commands.mesh.ca:get_config"),
-    ("connect", "ca", "set-config"): CommandRow("Change the authority's configuration", ".commands.mesh.ca:set_config"),
+    ("connect", "ca", "get-config"): CommandRow("Show the CA's configuration", ".commands.mesh.ca:get_config"),
+    ("connect", "ca", "set-config"): CommandRow("Change the CA's configuration", ".commands.mesh.ca:set_config"),
     ("connect", "envoy"): CommandRow("Run Envoy as a service's proxy or as a gateway", ".commands.mesh.envoy:run"),
     ("connect", "envoy", "pipe-bootstrap"): CommandRow(
         "Pass a bootstrap configuration through a named pipe", ".commands.mesh.pipe_bootstrap:run", on_windows=False

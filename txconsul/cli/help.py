@@ -142,7 +142,7 @@ GROUP_HELP = {
       $ txconsul connect envoy -sidecar-for web
 """,
     "connect ca": """
-  Shows and changes the configuration of the authority that signs the mesh's
+  Shows and changes the configuration of the CA that signs the mesh's
   certificates.
 
       $ txconsul connect ca get-config > ca.json
@@ -247,8 +247,8 @@ GROUP_HELP = {
       $ txconsul snapshot restore monday.snap
 """,
     "tls": """
-  Makes certificates for the TLS between agents, on this machine: first an
-  authority, then a certificate for each server, for client agents, and for
+  Makes certificates for the TLS between agents, on this machine: first a
+  CA, then a certificate for each server, for client agents, and for
   users of the HTTPS API.
 
       $ txconsul tls ca create
@@ -256,12 +256,12 @@ GROUP_HELP = {
       $ txconsul tls cert create -client -dc=dc1
 """,
     "tls ca": """
-  Makes the authority that signs the agents' certificates.
+  Makes the CA that signs the agents' certificates.
 
       $ txconsul tls ca create
 """,
     "tls cert": """
-  Makes certificates that the authority of "txconsul tls ca create" signs.
+  Makes certificates that the CA of "txconsul tls ca create" signs.
 
       $ txconsul tls cert create -server
 """,

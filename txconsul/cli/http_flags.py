@@ -27,7 +27,7 @@ CLIENT_FLAGS = (
         OPTIONAL_STRING,
         "File whose content is the ACL token. It counts before -token. Also set by CONSUL_HTTP_TOKEN_FILE.",
     ),
-    Flag("ca-file", OPTIONAL_STRING, "PEM file of the authorities that TLS trusts. Also set by CONSUL_CACERT."),
+    Flag("ca-file", OPTIONAL_STRING, "PEM file of the CAs that TLS trusts. Also set by CONSUL_CACERT."),
     Flag("ca-path", OPTIONAL_STRING, "Folder of such files. Also set by CONSUL_CAPATH."),
     Flag(
         "client-cert",

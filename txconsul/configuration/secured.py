@@ -61,7 +61,7 @@ REFUSED: Mapping[str, str] = {
     "enable_script_checks": f"{_RUNS_PROGRAMS}. Use enable_local_script_checks",
     FEDERATION_KEY: "the servers of its datacenters must reach each other directly",
     **{
-        f"tls.{block}.{name}": "the server port has the cluster's own authority. Files for clients belong in tls.https"
+        f"tls.{block}.{name}": "the server port has the cluster's own CA. Files for clients belong in tls.https"
         for block in ("defaults", "internal_rpc")
         for name in ("ca_file", "ca_path", "cert_file", "key_file")
     },

@@ -294,8 +294,8 @@ def chain_problem(chain: Sequence[x509.Certificate], roots: Collection[str], nam
         authorities = [other for other in chain[1:] if _is_authority(other) and _is_valid(other, now)]
         if not _leads_to_root(leaf, authorities, roots):
             if any(fingerprint(other) in roots and not _is_valid(other, now) for other in chain[1:]):
-                return "the certificate of its authority has expired or is not yet valid: check the clocks"
-            return "its certificate is not from the expected authority"
+                return "the certificate of its CA has expired or is not yet valid: check the clocks"
+            return "its certificate is not from the expected CA"
         names = extension(leaf, x509.SubjectAlternativeName)
         hosts = names.get_values_for_type(x509.DNSName) if names else ()
         if _is_authority(leaf) or name.lower() not in map(str.lower, hosts):

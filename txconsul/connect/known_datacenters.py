@@ -153,7 +153,7 @@ def check_authority(cluster: SecureCluster, authority: PublicAuthority) -> None:
     except (BadCertificate, ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
         keys = set()
     if not keys or not authority.cluster_id:
-        raise InvalidRequest(f"the authority of datacenter {name} is malformed")
+        raise InvalidRequest(f"the CA of datacenter {name} is malformed")
     others = [cluster.authority, *(known.authority for known in cluster.datacenters if known.name != name)]
     for other in others:
         if not keys.isdisjoint(map(fingerprint, other.roots)):

@@ -106,10 +106,10 @@ KINDS = {
         "Correct what the leaders of both clusters log. A peer that runs Consul sends again only what changes.",
     ),
     "peering_port": JobKind(
-        PEERS, "Port for cluster peers", "Check that ports.grpc_tls is free, and that the mesh's authority can sign."
+        PEERS, "Port for cluster peers", "Check that ports.grpc_tls is free, and that the mesh's CA can sign."
     ),
     "peering_deletion": JobKind(PEERS, "Deleting the data of former peers", _WRITES, time_limit=900),
-    "ca_maintenance": JobKind(CERTIFICATES, "Renewal of the mesh's authority", _AUTHORITY, time_limit=600),
+    "ca_maintenance": JobKind(CERTIFICATES, "Renewal of the mesh's CA", _AUTHORITY, time_limit=600),
     "ca_provider": JobKind(
         CERTIFICATES, "Login of the CA provider", "Check that the provider, such as Vault, runs and accepts the token."
     ),
@@ -123,7 +123,7 @@ KINDS = {
     "leaf_certificates": JobKind(
         CERTIFICATES,
         "Renewal of the certificates of services",
-        "Check that the mesh's authority can sign, and that the tokens of the proxies still have service:write.",
+        "Check that the mesh's CA can sign, and that the tokens of the proxies still have service:write.",
     ),
     "agent_certificate": JobKind(CERTIFICATES, "Renewal of the agent's certificate", _AGENT_TOKEN),
     "secure_credentials": JobKind(
@@ -132,7 +132,7 @@ KINDS = {
         "Check that the agent reaches a server's port, that their clocks are right, and that its disk has space. If it"
         " is refused, use txconsul operator remove-agent, and start it with a new invitation and data directory.",
     ),
-    "authority_rotation": JobKind(CERTIFICATES, "Rotation of the agents' authority", _WRITES),
+    "authority_rotation": JobKind(CERTIFICATES, "Rotation of the agents' CA", _WRITES),
     "server_certificate": JobKind(CERTIFICATES, "Renewal of the server's HTTPS certificate", _AUTHORITY),
     "mesh_roots": JobKind(CERTIFICATES, "Trusting the root certificates of the mesh", _AUTHORITY, time_limit=900),
     "anti_entropy": JobKind(

@@ -158,12 +158,12 @@ class AdmissionTests(SecuredDatacentersTestCase):
         first, second, thief = self.applicant(), self.applicant(), self.applicant("dc3")
         own = self.stored("dc1").authority
         self.assertIn("not for a server", self.refusal(first, role=SERVER))
-        self.assertIn("no authority for it", self.refusal(first, authority=thief.own.authority))
+        self.assertIn("no CA for it", self.refusal(first, authority=thief.own.authority))
         self.assertIn("malformed", self.refusal(first, authority=replace(first.own.authority, roots=("x",))))
         self.assertIn("of datacenter dc1", self.refusal(first, authority=replace(first.own.authority, roots=own.roots)))
         for _ in range(2):
             first.redeem(authority=first.own.authority)
-        self.assertIn("another authority", self.refusal(first, authority=second.own.authority))
+        self.assertIn("another CA", self.refusal(first, authority=second.own.authority))
         self.assertIn("exists already", self.refusal(second))
         self.assertIn("exists already", self.ask("dc1", "PUT", "invitation", new_datacenter("DC2")).text)
         second.invitation = first.invitation
@@ -180,7 +180,7 @@ class AdmissionTests(SecuredDatacentersTestCase):
         posing = replace(third.own, authority=replace(third.own.authority, datacenter="dc2"))
         for applicant, signer, role, cause in (
             (second, second.own, CLIENT, "not valid for server.dc2.consul"),
-            (second, posing, SERVER, "not from the expected authority"),
+            (second, posing, SERVER, "not from the expected CA"),
             (unknown, unknown.own, SERVER, "does not know a datacenter 'dc4'"),
         ):
             self.assertIn(cause, str(self.assertRaises(SetupRefused, self.exchange, applicant, signer, role)))

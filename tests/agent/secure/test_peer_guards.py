@@ -220,7 +220,7 @@ class ExchangeTests(FoundedTestCase):
             ("has no report", (None,)),
             ("does not know a datacenter", (self.report("dc3"),)),
             ("it was removed", (self.report(), "gone")),
-            ("not from the expected authority", (self.report(), "gone", cluster_of("dc2", "false"))),
+            ("not from the expected CA", (self.report(), "gone", cluster_of("dc2", "false"))),
             ("not valid for server.dc2", (self.report(), "a", None, CLIENT)),
             ("another cluster with the name dc2", (self.report(cluster_id="copy"),)),
         ):

@@ -200,8 +200,8 @@ class DatacenterTests(SetupTestCase):
             ("has expired", {"secret": "old"}),
             ("not for a server", {"role": SERVER}),
             ("not for 'dc3'", {"datacenter": "dc3"}),
-            ("has no authority for it", {"authority": None}),
-            ("has no authority for it", {"authority": founding("dc3").cluster.authority}),
+            ("has no CA for it", {"authority": None}),
+            ("has no CA for it", {"authority": founding("dc3").cluster.authority}),
             ("of datacenter dc1", {"authority": replace(self.authority, roots=self.writer.cluster.authority.roots)}),
         ):
             self.assertRefused(cause, self.found, **fields)
@@ -217,7 +217,7 @@ class DatacenterTests(SetupTestCase):
         self.assertRefused("is used up", self.found, "other")
         self.assertRefused("not for a server", self.found, role=SERVER)
         for authority in (None, founding("dc2", "other").cluster.authority):
-            self.assertRefused("with another authority", self.found, authority=authority)
+            self.assertRefused("with another CA", self.found, authority=authority)
         self.delete(invitation())
         self.found()
         self.server.primary = "dc3"

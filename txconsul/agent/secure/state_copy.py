@@ -53,7 +53,7 @@ class StateCopy(StateWatcher):
                 return
         if copy is not None and copy != self._copied:
             self._copied = copy
-            in_background(self._copy(copy), self._log, "Copying the authority to the agent's file failed")
+            in_background(self._copy(copy), self._log, "Copying the CA to the agent's file failed")
 
     async def _copy(self, copy: ServerCopy) -> None:
         with suppress(DiskFull, DiskFailed):

@@ -110,7 +110,7 @@ class DatacenterAdmission:
         if problem := self.problem(name, invitation.replace):
             raise SetupRefused(problem)
         if request.authority is None or request.authority.datacenter != name:
-            raise SetupRefused(f"the invitation is for the datacenter {name}, but the server has no authority for it")
+            raise SetupRefused(f"the invitation is for the datacenter {name}, but the server has no CA for it")
         new = KnownDatacenter(authority=request.authority, founder_key=key, invitation_hash=invitation.hash)
         try:
             cluster = with_new_datacenter(writer.cluster, new, writer.now())
@@ -135,7 +135,7 @@ class DatacenterAdmission:
         """
         writer = self._writer
         if request.authority is None or request.authority.roots != known.authority.roots:
-            raise SetupRefused(f"the datacenter {known.name} was already admitted with another authority")
+            raise SetupRefused(f"the datacenter {known.name} was already admitted with another CA")
         if problem := self._role_problem():
             raise SetupRefused(problem)
         invitation = writer.state.invitation_with_hash(known.invitation_hash)

@@ -362,7 +362,7 @@ class AgentRemoval(StoredPhases):
         cluster = self._writer.cluster
         authority = replace(cluster.authority, removed_keys=(*cluster.authority.removed_keys, cluster.leaving))
         await begin_distrust(self._writer, replace(cluster, authority=authority, leaving=""))
-        self._log.info("The agents' authority has a new root, since the removed server knew the key of the last one")
+        self._log.info("The agents' CA has a new root, since the removed server knew the key of the last one")
 
     async def _forget_key(self, row: RemovedKey) -> None:
         authority = self._writer.cluster.authority

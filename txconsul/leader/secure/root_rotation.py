@@ -77,7 +77,7 @@ class RootRotation(StoredPhases):
             it.
         """
         job = Job("authority_rotation", writer.server.clock.seconds)
-        super().__init__(writer, job, "Cannot change the roots of the agents' authority", CLUSTER_WATCH)
+        super().__init__(writer, job, "Cannot change the roots of the agents' CA", CLUSTER_WATCH)
         self._outdated = outdated
         #: The root that is to be the only one, and since when this leader waits for that.
         self._waiting = "", 0.0
@@ -108,7 +108,7 @@ class RootRotation(StoredPhases):
         else:
             await writer.put(with_new_root(cluster, writer.now(), writer.entropy))
         self._log.info(
-            "The agents' authority has a new root: fingerprint={root}",
+            "The agents' CA has a new root: fingerprint={root}",
             root=fingerprint(writer.cluster.authority.roots[-1]),
         )
 

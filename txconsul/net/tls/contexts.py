@@ -132,7 +132,7 @@ def server_options(
     options, limits = version_arguments(min_version), key_exchange_limits(cipher_suites, curves)
     if verify_incoming:
         if not identity.trusted:
-            raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names an authority")
+            raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names a CA")
         options["trustRoot"] = trust_root(identity)
 
     def create(verify: _Verify) -> CertificateOptions:

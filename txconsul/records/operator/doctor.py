@@ -23,7 +23,7 @@ CRITICAL, WARNING = "critical", "warning"
 HEALTHY, INCOMPLETE = "healthy", "incomplete"
 #: The areas of findings. Some jobs have their own.
 SERVERS, NODES, AGENT, CERTIFICATES, MESH, JOBS = "servers", "nodes", "agent", "certificates", "mesh", "jobs"
-#: The purposes of the certificates that are not those of one agent.
+#: The purposes of the certificates that are not those of one agent. Other releases send these texts, so they stay.
 MESH_ROOT, MESH_INTERMEDIATE = "root certificate of the service mesh", "intermediate certificate of the service mesh"
 AUTHORITY = "certificate of the agents' authority"
 SECURED_ROOT = "root certificate of the secured agents"

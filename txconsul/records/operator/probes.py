@@ -15,7 +15,7 @@ PROBE_TITLES = {
     STORE: "Each server stores new entries",
     READ: "Reads succeed",
     SAME_LEADER: "All servers have the same leader",
-    SIGN: "The mesh's authority signs certificates",
+    SIGN: "The mesh's CA signs certificates",
     DATACENTER: "Datacenter {} responds",
     TOKENS: "Datacenter {} can check tokens",
     SAME_PRIMARY: "Datacenter {} has the same primary",

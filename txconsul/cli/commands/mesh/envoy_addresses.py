@@ -31,7 +31,7 @@ GRPC_FLAGS = (
     Flag(
         "grpc-ca-file",
         STRING,
-        "File with the certificate of the authority that signed the agent's. With it, Envoy connects to the agent with "
+        "File with the certificate of the CA that signed the agent's. With it, Envoy connects to the agent with "
         "TLS. For https://, the default is -ca-file. Also set by CONSUL_GRPC_CACERT.",
     ),
     Flag("grpc-ca-path", STRING, "Folder of such files. Also set by CONSUL_GRPC_CAPATH."),
@@ -73,7 +73,7 @@ def agent_connection(call: Call, agent: OwnAgent) -> tuple[SocketAddress, str]:
     if scheme.lower() == "https":
         authority = authority or _http_authority(call, "-grpc-addr has https")
     elif scheme.lower() == "http" and authority:
-        warn(call, "-grpc-addr has http, so Envoy connects without TLS. The authority for gRPC is ignored")
+        warn(call, "-grpc-addr has http, so Envoy connects without TLS. The CA for gRPC is ignored")
         authority = ""
     return parse_address("-grpc-addr", rest if scheme.lower() in ("http", "https") else address), authority
 

@@ -79,7 +79,7 @@ def remove_agent(call: Call) -> None:
       for a new invitation. The token needs acl:write.
 
       A server also leaves Raft; that is refused if the others would have no
-      quorum. It knew the key of the agents' authority, so its datacenter gets a new
+      quorum. It knew the key of the agents' CA, so its datacenter gets a new
       root, the earlier roots are distrusted, and open invitations are deleted.
 
       The output says what else that machine knew, and how to replace it. A client
@@ -111,7 +111,7 @@ def remove_agent(call: Call) -> None:
             _warn_of_unconfirmed(call, client, status)
     if is_server:
         call.print(
-            "It knew the key of the agents' authority. So there is a new root, the earlier roots are distrusted, and"
+            "It knew the key of the agents' CA. So there is a new root, the earlier roots are distrusted, and"
             " open invitations are deleted.\nHTTPS clients with a copy of secure/ca.pem need the new file."
         )
     call.print((_KNOWN_TO_SERVER if is_server else _KNOWN_TO_CLIENT).format(datacenter=datacenter))
@@ -140,7 +140,7 @@ def rotate_authority(call: Call) -> None:
 
       Gives the agents of a secured cluster a new root and new certificates, in all
       datacenters or in that of -datacenter. No request fails. The token needs
-      acl:write. The mesh has another authority: see "txconsul connect ca".
+      acl:write. The mesh has another CA: see "txconsul connect ca".
 
       The earlier root stays trusted for 30 days. If its key may be known to others,
       for example from a snapshot, use -distrust.
@@ -150,7 +150,7 @@ def rotate_authority(call: Call) -> None:
     failed = []
     for datacenter in [call.flags["datacenter"]] if call.flags["datacenter"] else _datacenters(client):
         params = {"dc": datacenter, **({"distrust": ""} if distrusts else {})}
-        error_prefix = f"Error rotating the authority of {datacenter}"
+        error_prefix = f"Error rotating the CA of {datacenter}"
         try:
             status: Any = client.call("PUT", f"{_STATUS_PATH}/rotate", params, error_prefix=error_prefix).fields()
             if distrusts:
@@ -175,7 +175,7 @@ def rotate_authority(call: Call) -> None:
 
 def _datacenters(client: APIClient) -> list[str]:
     """All datacenters, also those that gossip no longer has."""
-    status: Any = client.call("GET", _STATUS_PATH, error_prefix="Error rotating the authority").fields()
+    status: Any = client.call("GET", _STATUS_PATH, error_prefix="Error rotating the CA").fields()
     return [status["Datacenter"], *(status.get("OtherDatacenters") or ())]
 
 

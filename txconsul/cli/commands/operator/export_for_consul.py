@@ -75,7 +75,7 @@ def run(call: Call) -> None:
 
       Writes ordinary files with which Consul takes the place of this machine's
       secured agent: certificates, keys, and consul.hcl with its tokens and gossip
-      key. On a server they include the key of the agents' authority. The agent need
+      key. On a server they include the key of the agents' CA. The agent need
       not run. DIRECTORY must be new or empty.
 
           $ txconsul operator export-for-consul /etc/consul.d

@@ -57,7 +57,7 @@ def run(call: Call) -> None:
           {"Data":{"Key":"app/one", ...},"Type":"KVS"}
 
       Values of keys are in base64, as in the HTTP API. Beware: a snapshot contains
-      secrets, such as tokens and the private keys of the mesh's authority.
+      secrets, such as tokens and the private keys of the mesh's CA.
 
       FILE may also be a state.bin in a server's data directory, with its meta.json
       in the same folder.

@@ -17,8 +17,8 @@ _DAYS_OF_ZERO = 365
 
 @command(
     Flag("additional-name-constraint", LIST, "With -name-constraint: one more permitted domain. May be repeated."),
-    Flag("cluster-id", STRING, "Add the name spiffe://ID.DOMAIN to the authority."),
-    Flag("common-name", STRING, "Common name of the authority. By default Consul Agent CA and a number."),
+    Flag("cluster-id", STRING, "Add the name spiffe://ID.DOMAIN to the CA."),
+    Flag("common-name", STRING, "Common name of the CA. By default Consul Agent CA and a number."),
     Flag("days", INT, "Number of days that the certificate is valid.", default=_DAYS),
     Flag("domain", STRING, "The agents' domain; the files are named after it.", default="consul"),
     Flag(
@@ -71,15 +71,13 @@ _WARNING = """\
 @command(
     Flag("additional-dnsname", LIST, "A further DNS name, beside localhost. May be repeated."),
     Flag("additional-ipaddress", LIST, "A further IP address, beside 127.0.0.1. May be repeated."),
-    Flag(
-        "ca", STRING, f"The authority's certificate; {_DOMAIN} stands for -domain.", default=f"{_DOMAIN}-agent-ca.pem"
-    ),
+    Flag("ca", STRING, f"The CA's certificate; {_DOMAIN} stands for -domain.", default=f"{_DOMAIN}-agent-ca.pem"),
     Flag("cli", BOOL, "Make a certificate for users of the HTTPS API."),
     Flag("client", BOOL, "Make a certificate for a client agent."),
     Flag("days", INT, "Number of days that the certificate is valid.", default=365),
     Flag("dc", STRING, "The agent's datacenter.", default="dc1"),
     Flag("domain", STRING, "The agents' domain.", default="consul"),
-    Flag("key", STRING, f"The authority's key; {_DOMAIN} stands for -domain.", default=f"{_DOMAIN}-agent-ca-key.pem"),
+    Flag("key", STRING, f"The CA's key; {_DOMAIN} stands for -domain.", default=f"{_DOMAIN}-agent-ca-key.pem"),
     Flag("node", STRING, "With -server: add the name NODE.server.DC.DOMAIN."),
     Flag("server", BOOL, "Make a certificate for a server agent."),
     repeats_errors=True,
@@ -89,7 +87,7 @@ def create_certificate(call: Call) -> None:
     """
     Usage: txconsul tls cert create -server|-client|-cli [options]
 
-      Makes a key, and a certificate that the authority of txconsul tls ca create
+      Makes a key, and a certificate that the CA of txconsul tls ca create
       signs. The file names have the next free number.
 
           $ txconsul tls cert create -server

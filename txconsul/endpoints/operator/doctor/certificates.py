@@ -35,7 +35,7 @@ _RELOAD = "txconsul reload"
 #: What to do, and the command at its end, by purpose.
 _ACTIONS = {
     MESH_ROOT: (
-        "The leader replaces only a root that the built-in authority has generated; if that fails, see its log. To "
+        "The leader replaces only a root that the built-in CA has generated; if that fails, see its log. To "
         "change any other, save the output of txconsul connect ca get-config in a file, set another PrivateKey and "
         "RootCert in it, or for Vault another RootPKIPath, and run",
         "txconsul connect ca set-config -config-file FILE",
@@ -45,13 +45,13 @@ _ACTIONS = {
         "txconsul connect ca get-config",
     ),
     AUTHORITY: (
-        "Without it, no agent trusts another. Add a new authority to ca_file of all agents, then give them "
+        "Without it, no agent trusts another. Add a new CA to ca_file of all agents, then give them "
         "certificates of that one. After each step, run at each agent",
         _RELOAD,
     ),
     **{
         LISTENER_AUTHORITY.format(protocol): (
-            f"Without it, {protocol} clients cannot connect. Give them a new authority, replace the files of "
+            f"Without it, {protocol} clients cannot connect. Give them a new CA, replace the files of "
             f"tls.{protocol.lower()} or tls.defaults, and run at each such agent",
             _RELOAD,
         )

@@ -65,7 +65,7 @@ _WORDS = {
         "TLS fails between {} and the servers",
         "The servers refuse the certificate of {}, or theirs is refused there. Changes of services and checks do not "
         "reach the catalog.",
-        "Check the clock there, and that the certificate is valid and from the servers' authority. Correct cert_file "
+        "Check the clock there, and that the certificate is valid and from the servers' CA. Correct cert_file "
         "or ca_file in tls.internal_rpc, and reload the agent.",
     ),
     codes.UNREACHABLE_SERVERS: (

@@ -89,13 +89,13 @@ def check_tls(examination: Examination) -> Iterator[Finding]:
             title = f"The certificate of {node} is refused"
             cause, command = f"{title} by {join_names(others)}", _RELOAD
             action = (
-                f"Check the clocks, and that ca_file of {others[0]} has the right authority. If so, give {node} a "
-                f"valid certificate of that authority, and run there: {command}"
+                f"Check the clocks, and that ca_file of {others[0]} has the right CA. If so, give {node} a "
+                f"valid certificate of that CA, and run there: {command}"
             )
         else:
             title = f"{node} refuses the certificates of other agents"
             cause, command = f"{node} refuses the certificates of {join_names(others)}", _RELOAD
-            action = f"Check the clock of {node}. Add their authority to its ca_file, and run there: {command}"
+            action = f"Check the clock of {node}. Add their CA to its ca_file, and run there: {command}"
         yield Finding(
             problem="tls-refused",
             title=title,

@@ -59,7 +59,7 @@ _FAILURES = {
         "Look for lines about Raft in the servers' logs, and check the connections between them.",
     ),
     SIGN: (
-        "The mesh's authority cannot sign certificates",
+        "The mesh's CA cannot sign certificates",
         "Check the provider in txconsul connect ca get-config, and the leader's log. Proxies fail when they start, or "
         "when their certificates end.",
     ),
@@ -86,7 +86,7 @@ _FAILURES = {
 #: The titles after a timeout, where the usual one would claim to know the response.
 _TIMEOUTS = {
     SAME_LEADER: "The servers do not name their leader in time",
-    SIGN: "The mesh's authority does not respond",
+    SIGN: "The mesh's CA does not respond",
     TOKENS: "Datacenter {subject} does not respond to a request with a token",
 }
 _WORST_FIRST = (PROBE_FAILED, PROBE_OK, PROBE_UNKNOWN)
