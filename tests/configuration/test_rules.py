@@ -205,6 +205,7 @@ class RuleTests(ConfigurationTestCase):
             ('node_meta { consul-x = "a" }', "Key prefix 'consul-' is reserved for internal use"),
             ('node_meta { "a b" = "c" }', "Couldn't load metadata pair ('a b', 'c'): Key contains invalid characters"),
             (f'node_meta {{ a = "{"x" * 513}" }}', "Value is too long (limit: 512 characters)"),
+            (f'service {{ name = "a" meta {{ a = "{"é" * 257}" }} }}', "Value is too long (limit: 512 characters)"),
             ('encrypt = "!"', "encrypt has invalid key: illegal base64 data at input byte 0"),
             ('encrypt = "AAAAA!"', "illegal base64 data at input byte 5"),
             ('alt_domain = "service.x"', "alt_domain cannot start with {service,connect,node,query,addr,dc1}"),

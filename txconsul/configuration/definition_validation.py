@@ -35,8 +35,12 @@ _WEIGHT_MAX = 65535
 _Definition = Mapping[str, Any]
 
 
-def metadata_problem(meta: Mapping[str, str], kind: str = "") -> str:
-    """The error in the metadata of a node, or of a service of this kind; empty if there is none."""
+def metadata_problem(meta: Mapping[str, str], kind: str | None = None) -> str:
+    """
+    Return the error in the metadata of a node, or of a service of this kind; empty if there is none.
+
+    The catalog limits a service's values in bytes. It has no limit for those of a node.
+    """
     if len(meta) > _PAIRS_MAX:
         return f"Node metadata cannot contain more than {_PAIRS_MAX} key/value pairs"
     for key, value in meta.items():
@@ -49,7 +53,7 @@ def metadata_problem(meta: Mapping[str, str], kind: str = "") -> str:
             problem = f"Key is too long (limit: {_KEY_CHARACTERS_MAX} characters)"
         elif key.startswith(_RESERVED_PREFIX) and (kind, key) != _FEDERATION_META:
             problem = f"Key prefix '{_RESERVED_PREFIX}' is reserved for internal use"
-        elif len(value) > _VALUE_CHARACTERS_MAX:
+        elif len(value if kind is None else value.encode("utf-8", "replace")) > _VALUE_CHARACTERS_MAX:
             problem = f"Value is too long (limit: {_VALUE_CHARACTERS_MAX} characters)"
         if problem:
             return f"Couldn't load metadata pair ('{key}', '{value}'): {problem}"
