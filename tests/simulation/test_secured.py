@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.secured import world
 from simulation.secured.deployment import DAY
 from simulation.seeds import simulate
-from tests import long_search, planted_error, seeds, slow
+from tests import SEED_BASE, failed_seeds, long_search, planted_error, slow, tries
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.secure import secured_agent
@@ -32,10 +32,18 @@ class SecuredTests(SynchronousTestCase):
             self.assertGreater(small.checked[rule], 5, rule)
         self.assertGreater(small.checked["refusals"], 0)
 
+    @slow
+    def test_failedSeeds(self):
+        """The worlds that once found a fault."""
+        self.assertHolds(failed_seeds("secured"))
+
     @long_search
     def test_seeds(self):
         """Worlds with more servers, and with an operator."""
-        for seed in seeds("secured", 3):
+        self.assertHolds(range(SEED_BASE, SEED_BASE + tries(3)))
+
+    def assertHolds(self, seeds):
+        for seed in seeds:
             report = simulate(seed, kind="secured")
             if report is not None:
                 self.fail("\n" + report)
