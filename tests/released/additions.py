@@ -10,14 +10,23 @@ from txconsul import __version__
 
 #: The default checks of a sidecar would connect to its port.
 _SIDECAR = {"check": {"ttl": "876000h"}}
+#: A service whose check has a port at its sidecar. Nothing listens there, so the result is always the same.
+_EXPOSED = {
+    "Name": "exposed",
+    "Address": "127.0.28.9",
+    "Port": 7102,
+    "Check": {"HTTP": "http://127.0.28.9:7102/health", "Interval": "876000h"},
+    "Connect": {"SidecarService": {**_SIDECAR, "Proxy": {"Expose": {"Checks": True}}}},
+}
 
 #: Settings for C{agent.json}. The automatic port of this sidecar has a file of its own.
 SETTINGS = {"services": [{"name": "configured", "port": 7100, "connect": {"sidecar_service": _SIDECAR}}]}
-#: Ports only for the writes, so that a sidecar gets another port if the stored one is not read.
-WRITING_PORTS = {"sidecar_min_port": 21100}
+#: Ports only for the writes, so that a sidecar or an exposed check gets another port if the stored one is not read.
+WRITING_PORTS = {"sidecar_min_port": 21100, "expose_min_port": 21600}
 #: Paths and bodies for PUT.
 WRITES = (
     ("/v1/agent/service/register", {"Name": "registered", "Port": 7101, "Connect": {"SidecarService": _SIDECAR}}),
+    ("/v1/agent/service/register", _EXPOSED),
     ("/v1/txconsul/verify-state", None),
     (f"/v1/kv/release/{__version__}", b"recorded"),
 )

@@ -23,7 +23,8 @@ class PlainDataTests(ProcessTestCase):
 
     def check_snapshot(self, release: Path) -> None:
         """It restores the snapshot. It has its own services, or anti-entropy would remove them from the catalog."""
-        unpack(release / "data.tar.gz", self.data, only=("format", "services", "checks", "sidecar-ports"))
+        own = ("format", "services", "checks", "sidecar-ports", "exposed-ports")
+        unpack(release / "data.tar.gz", self.data, only=own)
         server = self.server(release)
         server.command("snapshot", "restore", str(release / "backup.snap"))
         self.compare(server, [one for one in read_requests(release) if one.get("after_restore", True)])
