@@ -13,6 +13,7 @@ from pathlib import Path
 from http_reference.document import make_document
 from tests import ROOT
 from tests.cli.invoking import invoke
+from tests.extending_page import public_names
 from txconsul.configuration.schema import CONFIGURATION
 from txconsul.configuration.value_types import BlockKind, BlockList, BlockMap, ValueKind
 
@@ -59,7 +60,7 @@ def record_names() -> None:
         "commands": commands(),
         "settings": settings(),
         "routes": routes(),
-        "python": python,
+        "python": [*python, *public_names()],
     }
     for kind, names in today.items():
         (NAMES / f"{kind}.txt").write_text("\n".join(sorted({*released(kind), *names})) + "\n")
