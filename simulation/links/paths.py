@@ -17,6 +17,8 @@ PATH_SECONDS, WATCHER_SECONDS = 10.0, 30.0
 CALLS_MAX = 5.0
 #: The longest round trips that the manual allows, within a datacenter and between two.
 LAN_ROUND_TRIP_MAX, WAN_ROUND_TRIP_MAX = 3.0, 4.0
+#: The same within a datacenter that gossips over TLS. That transport gives a packet two seconds.
+TLS_GOSSIP_ROUND_TRIP_MAX = 1.5
 
 
 def _server_of(agent: MemoryAgent, servers: list[MemoryAgent]) -> MemoryAgent:
@@ -106,7 +108,8 @@ class LocalPath(LinkScenario):
         self.wire.part([self._client.name], [self._server.name])
 
     def _slow_client(self) -> None:
-        self._slow_down([self._client.name], names(self.servers()), LAN_ROUND_TRIP_MAX)
+        longest = TLS_GOSSIP_ROUND_TRIP_MAX if "transports" in self._client.configuration else LAN_ROUND_TRIP_MAX
+        self._slow_down([self._client.name], names(self.servers()), longest)
 
     def _cut_off_server(self) -> MemoryAgent:
         self.wire.part([self._server.name], names(self.servers()))
