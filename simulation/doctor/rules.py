@@ -139,7 +139,8 @@ class DoctorRules:
     async def _write(self, agent: MemoryAgent, dc: str) -> None:
         key, own = (agent, dc), datacenter_of(agent)
         healthy: list[str] | None = None
-        while agent in self._members():
+        # A datacenter that is given up gets no more requests. A restarted server does not even know its name.
+        while agent in self._members() and dc in map(datacenter_of, self._members()):
             sent_at = self._clock.now
             result = await self._send(agent, "PUT", f"/v1/kv/doctor?dc={dc}", TIMEOUT_SECONDS)
             if isinstance(result, Response) or not agent.is_up:  # nothing uses an agent that is down

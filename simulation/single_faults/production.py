@@ -156,7 +156,9 @@ class SingleProductionFault:
         self._delete_token("agent")
 
     def _deleted_service_token(self) -> None:
+        """The agent's token reports the check's result, so only a service that the catalog lacks does harm."""
         self._delete_token("service")
+        self._ask(None, "PUT", "/v1/catalog/deregister", {"Node": self._hosts[0], "ServiceID": "web"})
 
     def _missing_gossip_key(self) -> None:
         """All agents but one have a second key, as if that one had missed its installation."""

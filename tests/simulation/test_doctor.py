@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.seeds import WORLDS, simulate
 from simulation.single_faults.expectations import EXPECTATIONS
 from simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
-from tests import SEED_BASE, long_search, planted_error, slow
+from tests import SEED_BASE, failed_seeds, long_search, planted_error, slow
 from txconsul.endpoints.operator.doctor import agents, diagnosis
 from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 
@@ -47,6 +47,11 @@ class SampleTests(SynchronousTestCase):
     def test_harmless(self):
         """Changes of intentions are no fault."""
         self.assertApplies("outages/deny", "harmless_faults_are_ignored")
+
+    def test_failedSeeds(self):
+        """Worlds that once failed."""
+        for seed in failed_seeds("doctor"):
+            self.assertIsNone(simulate(seed, kind="doctor"))
 
     def test_renamedServer(self):
         """Client agents do not miss the former name of the only server."""
