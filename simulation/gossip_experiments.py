@@ -54,8 +54,8 @@ def _deaths(nodes: int, seed: int, deaths: int) -> list[tuple[float, float]]:
     dead: dict[str, float] = {}
 
     def record(now: float, number: int, output: object) -> None:
-        if isinstance(output, LogLine):
-            name = output.text.split(" ", 1)[0]
+        if isinstance(output, LogLine) and output.text.startswith("Suspecting member"):
+            name = output.text.rpartition("node=")[2]
             if name in died:
                 suspected.setdefault(name, now - died[name])
         elif isinstance(output, MemberChanged) and output.change is MemberChange.GONE and output.member.name in died:

@@ -58,6 +58,10 @@ class GossipWorldTests(SynchronousTestCase):
         self.assertLess(float(world.split(" in ")[1].split(" s")[0]), 1.8)
         self.assertIn("all in", experiments.dissemination(300, 5, loss=0.25))
 
+    def test_detection(self) -> None:
+        """Failed members are suspected, and declared dead after the shortest suspicion."""
+        self.assertRegex(experiments.detection(10, 1, 2, 1), r"dead 4\.00 s later .*, 0 not found")
+
     def test_lifeguard(self) -> None:
         """With Lifeguard, slow nodes cause almost no false failures; without it, they do."""
         off = experiments._false_positives(experiments.WITHOUT_LIFEGUARD, 3, NODES, 5, NODES)
