@@ -1,1 +1,0 @@
-`txconsul plugins` explains why a plugin is not found, and the example package works with `pip install -e`.

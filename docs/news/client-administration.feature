@@ -1,1 +1,0 @@
-The Python client has methods for ACLs, config entries, intentions and snapshots.

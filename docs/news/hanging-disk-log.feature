@@ -1,1 +1,0 @@
-An agent logs once that its disk hangs.

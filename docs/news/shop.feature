@@ -1,1 +1,0 @@
-A tutorial builds `examples/shop`, a small, whole application with its tests.
