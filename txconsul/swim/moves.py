@@ -7,7 +7,8 @@ the same node, both addresses get pings: the member has moved if only the other 
 the link may be down, and the check is repeated: gossip would bring the claim again only with the next push/pull.
 
 Silence is no proof: the claim may come from a copy, while the original pauses. So if the former address is claimed
-again soon and responds, it gets the name back. With memberlist it would have kept the name.
+again soon and responds, it gets the name back. With memberlist it would have kept the name. A ping counts as a claim,
+since the original announces itself only if it has learned of a suspicion.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from txconsul.swim.members import Address, SwimMember
-from txconsul.swim.messages import MemberState
+from txconsul.swim.messages import MemberState, Ping
 from txconsul.swim.outputs import LogLine, NameConflict
 
 if TYPE_CHECKING:
@@ -56,8 +57,18 @@ class MoveChecks:
         self._node = node
         self._prober = prober
         self._checks: dict[tuple[str, Address], _Check] = {}
-        #: By name: the address before a recent move, and until when it can get the name back.
-        self._former: dict[str, tuple[Address, float]] = {}
+        #: By name: the member before a recent move, and until when it can get the name back.
+        self._former: dict[str, tuple[SwimMember, float]] = {}
+
+    def on_ping(self, ping: Ping, now: float) -> None:
+        """Start a check if a ping has the name and the former address of a member that has just moved."""
+        if ping.source_node not in self._former:
+            return
+        former, until = self._former[ping.source_node]
+        known = self._node.members.get(former.name)
+        is_claim = now < until and (ping.source_addr, ping.source_port) == former.address
+        if is_claim and known is not None and known.address != former.address:
+            self.start(known, former, now)
 
     def start(self, known: SwimMember, other: SwimMember, now: float) -> bool:
         """A name is claimed for another address. Return whether that is checked; otherwise it is a conflict."""
@@ -90,7 +101,7 @@ class MoveChecks:
         if known is None or not is_current or other.address not in check.responded:
             return  # the claim is outdated
         self._former = {name: former for name, former in self._former.items() if now < former[1]}
-        is_back = known.name in self._former and self._former[known.name][0] == other.address
+        is_back = known.name in self._former and self._former[known.name][0].address == other.address
         is_conflict = known.address in check.responded or known.name == node.name
         if is_conflict:
             node.emit(NameConflict(known, other))
@@ -98,7 +109,7 @@ class MoveChecks:
             if is_back:
                 del self._former[known.name]
             else:
-                self._former[known.name] = known.address, now + RETURN_SECONDS
+                self._former[known.name] = known, now + RETURN_SECONDS
             old, new = ip_address(known.addr), ip_address(other.addr)
             node.emit(LogLine(f"Member has another address node={known.name} from={old} to={new}", False))
             node.membership.alive(other.alive(), now, has_moved=True)

@@ -107,7 +107,7 @@ class SwimNode:
         self._outputs: list[Output] = []
         self.alarms = Alarms()
         self._prober = Prober(self)
-        moves = MoveChecks(self, self._prober)
+        moves = self._moves = MoveChecks(self, self._prober)
         self.membership = MembershipState(name, timing, self.members, delegate, self.emit, self.alarms.set, moves.start)
         self.unanswered = self._prober.unanswered
         self.unanswered_since = self._prober.unanswered_since
@@ -256,6 +256,7 @@ class SwimNode:
         match message:
             case Ping():
                 self._prober.on_ping(message, sender)
+                self._moves.on_ping(message, now)
             case Ack():
                 self._prober.on_ack(message, now, queued)
             case Alive():

@@ -1,15 +1,16 @@
 """The doctor names an agent whose copy runs, and none that has moved."""
 
-from tests import slow
+from tests import seeds, slow
 from tests.agent.secure.operated import OperatedTestCase
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.swim.messages import Ping
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent
 
 
 class CopyTests(OperatedTestCase):
-    def start_open(self, servers, clients, **configuration):
-        self.cluster, self.token = MemoryCluster(servers, clients, configuration=configuration).start(), ""
+    def start_open(self, servers, clients, seed=1, **configuration):
+        self.cluster, self.token = MemoryCluster(servers, clients, seed=seed, configuration=configuration).start(), ""
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(10)
         return self.cluster
@@ -65,10 +66,9 @@ class CopyTests(OperatedTestCase):
             gossip_lan={"gossip_interval": "1h", "probe_interval": "1h"},
         )
 
-    @slow
-    def test_originalPauses(self):
-        """A copy that starts while a server pauses has its place only until that server continues."""
-        cluster = self.start_open(3, 2)
+    def check_original_returns(self, seed, silence):
+        """A copy that starts while a server is silent for six seconds has its place only until that server returns."""
+        cluster = self.start_open(3, 2, seed)
         original = self.followers()[0]
         others = [agent for agent in cluster.agents.values() if agent is not original]
 
@@ -76,14 +76,45 @@ class CopyTests(OperatedTestCase):
             members = [member for agent in others for member in self.get(agent, "/v1/agent/members")]
             return {member["Addr"] for member in members if member["Name"] == original.name}
 
-        original.pause(6)
+        silence(original, 6)
         copy = self.copy(original)
         cluster.advance(5)
-        self.assertEqual(addresses(), {copy.address})
+        self.assertEqual(addresses(), {copy.address}, f"seed {seed}")
         for seconds in (5, 70):
             cluster.advance(seconds)
-            self.assertEqual(addresses(), {original.address})
+            self.assertEqual(addresses(), {original.address}, f"seed {seed}")
         self.assertIn(f"{original.address}:8300", self.get(self.leader(), "/v1/status/peers"))
+
+    @slow
+    def test_originalPauses(self):
+        for seed in seeds("copies", 10):
+            self.check_original_returns(seed, MemoryAgent.pause)
+
+    @slow
+    def test_originalCutOff(self):
+        def cut_off(agent, seconds):
+            self.cluster.part([agent.name], {*self.cluster.agents, "copy"} - {agent.name})
+            self.cluster.clock.callLater(seconds, self.cluster.mend)
+
+        for seed in seeds("copies", 10):
+            self.check_original_returns(seed, cut_off)
+
+    def test_latePing(self):
+        """A ping that a server sent before it moved changes nothing."""
+        cluster = self.start_open(3, 0)
+        moved, other = self.followers()
+        swim = other.agent.pools.lan.core.swim
+        before = swim.members.get(moved.name)
+        moved.kill()
+        moved.start("10.0.9.1")
+        cluster.advance(5)
+        after = swim.members.get(moved.name)
+        self.assertNotEqual(after.address, before.address)
+        ping = Ping(node=other.name, source_node=moved.name, source_addr=before.addr, source_port=before.port)
+        swim.receive(ping, before.address, cluster.clock.seconds())
+        for _ in range(20):
+            cluster.advance(0.25)
+            self.assertEqual(swim.members.get(moved.name), after)
 
     @slow
     def test_moved(self):
