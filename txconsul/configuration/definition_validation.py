@@ -21,43 +21,13 @@ from txconsul.endpoints.mesh.service_validation import service_problem
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.enterprise_fields import AI, DESTINATION_PORT, LOCAL_SERVICE_PORTS, EnterpriseField
+from txconsul.records.catalog.metadata_validation import service_metadata_problem
 from txconsul.records.catalog.services import NodeService, ServiceConnect, ServiceDefinition
 
-_PAIRS_MAX = 64
-_KEY_CHARACTERS_MAX = 128
-_VALUE_CHARACTERS_MAX = 512
-_RESERVED_PREFIX = "consul-"
-#: The only reserved key that a service may have, and its kind: it marks a gateway for WAN federation.
-_FEDERATION_META = ("mesh-gateway", "consul-wan-federation")
 _CHECK_DURATIONS = ("interval", "timeout", "ttl", "deregister_critical_service_after")
 _WEIGHT_MAX = 65535
 
 _Definition = Mapping[str, Any]
-
-
-def metadata_problem(meta: Mapping[str, str], kind: str | None = None) -> str:
-    """
-    Return the error in the metadata of a node, or of a service of this kind; empty if there is none.
-
-    The catalog limits a service's values in bytes. It has no limit for those of a node.
-    """
-    if len(meta) > _PAIRS_MAX:
-        return f"Node metadata cannot contain more than {_PAIRS_MAX} key/value pairs"
-    for key, value in meta.items():
-        problem = ""
-        if not key:
-            problem = "Key cannot be blank"
-        elif not re.fullmatch(r"[a-zA-Z0-9_-]+", key):
-            problem = "Key contains invalid characters"
-        elif len(key) > _KEY_CHARACTERS_MAX:
-            problem = f"Key is too long (limit: {_KEY_CHARACTERS_MAX} characters)"
-        elif key.startswith(_RESERVED_PREFIX) and (kind, key) != _FEDERATION_META:
-            problem = f"Key prefix '{_RESERVED_PREFIX}' is reserved for internal use"
-        elif len(value if kind is None else value.encode("utf-8", "replace")) > _VALUE_CHARACTERS_MAX:
-            problem = f"Value is too long (limit: {_VALUE_CHARACTERS_MAX} characters)"
-        if problem:
-            return f"Couldn't load metadata pair ('{key}', '{value}'): {problem}"
-    return ""
 
 
 def collect_definition_errors(values: MergedValues, services: list[_Definition], checks: list[_Definition]) -> None:
@@ -78,7 +48,7 @@ def _validate_service(values: MergedValues, service: _Definition) -> None:
     name = service.get("name", "")
     for check in _checks_of(service):
         _validate_check(values, check, "services", f" of service {quote(name)}")
-    problem = metadata_problem(service.get("meta", {}), service.get("kind", ""))
+    problem = service_metadata_problem(service.get("kind", ""), service.get("meta"))
     values.add_error_if(problem, "services", f"invalid meta for service {name}: {problem}")
     weights = service.get("weights", {})
     problem = weight_problem(weights.get("passing", 1), weights.get("warning", 1))

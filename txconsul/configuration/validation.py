@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 from txconsul.configuration.addresses import ListenAddress, is_wildcard
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.configuration.definition_validation import check_problem, definition_problem, metadata_problem
+from txconsul.configuration.definition_validation import check_problem, definition_problem
 from txconsul.configuration.host.info import HostInfo
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.mesh_validation import ca_problem, parse_bootstrap_entry
@@ -25,6 +25,7 @@ from txconsul.configuration.secured import validate_secured
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.language.go.quote import quote
+from txconsul.records.catalog.metadata_validation import node_metadata_problem
 from txconsul.records.operator.feature_gates import GATES
 
 _NAME = re.compile(r"[a-z0-9_-]+")
@@ -289,7 +290,7 @@ def _validate_ranges(configuration: AgentConfiguration, values: MergedValues) ->
     )
     for key in ("dns_config.udp_answer_limit", "dns_config.a_record_limit"):
         _refuse_negative(values, key)
-    problem = metadata_problem(configuration.node_meta)
+    problem = node_metadata_problem(configuration.node_meta)
     values.refuse_if(problem, f"node_meta invalid: {problem}", "node_meta")
     if configuration.encrypt:
         try:

@@ -20,6 +20,7 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.time import pack_time
+from txconsul.records.catalog.metadata_validation import check_service_metadata
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import ExchangeSecretRequest
@@ -35,7 +36,6 @@ from txconsul.records.peering import (
     TrustBundleListByServiceRequest,
 )
 from txconsul.records.query import ITSELF, Context
-from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.db.watches import Key, table
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
 from txconsul.state.schema.names import BUNDLES

@@ -12,11 +12,12 @@ from ipaddress import ip_address
 import msgspec
 
 from txconsul.configuration.addresses import is_wildcard
-from txconsul.configuration.definition_validation import check_problem, metadata_problem, weight_problem
+from txconsul.configuration.definition_validation import check_problem, weight_problem
 from txconsul.configuration.definitions.conversion import to_configuration
 from txconsul.configuration.definitions.plan import ServicePlan
 from txconsul.endpoints.mesh.service_validation import check_tagged_addresses, port_problem, service_problem
 from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.records.catalog.metadata_validation import service_metadata_problem
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceAddress
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 
@@ -36,14 +37,14 @@ def validate_service(registration: ServicePlan, dual_stack: bool) -> None:
         raise BadRequest("Invalid service address")
     if definition.weights is not None:
         _refuse("Invalid Weights", weight_problem(definition.weights.passing, definition.weights.warning))
-    _refuse("Invalid Service Meta", metadata_problem(definition.meta or {}, definition.kind))
+    _refuse("Invalid Service Meta", service_metadata_problem(definition.kind, definition.meta))
     if definition.connect is not None:
         service = msgspec.structs.replace(service, connect=definition.connect)
     _refuse("Validation failed", service_problem(service) or port_problem(service, dual_stack))
     _validate_checks(checks, "Invalid check")
     if sidecar is not None:
         _validate_checks(sidecar.checks, "Invalid check in sidecar_service")
-        _refuse("Invalid SidecarService", metadata_problem(sidecar.definition.meta or {}, sidecar.definition.kind))
+        _refuse("Invalid SidecarService", service_metadata_problem(sidecar.definition.kind, sidecar.definition.meta))
         _refuse(
             "Failed Validation",
             service_problem(sidecar.service, complete=False) or port_problem(sidecar.service, dual_stack),

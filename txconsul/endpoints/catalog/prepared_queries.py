@@ -15,6 +15,7 @@ from txconsul.door.method_registry import Rows, read, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest, NotFound, PermissionDenied, invalid_as
 from txconsul.language.duration import BadDuration, parse_duration
+from txconsul.records.catalog.metadata_validation import check_metadata_filter
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
     PreparedQueryRequest,
@@ -24,7 +25,6 @@ from txconsul.records.catalog.prepared_queries import (
 )
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
-from txconsul.state.catalog.metadata_validation import check_metadata_filter
 from txconsul.state.db.uuid_keys import query_key
 from txconsul.state.db.watches import prepared_query as query_watch
 from txconsul.state.db.watches import table

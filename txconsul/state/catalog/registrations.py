@@ -22,10 +22,10 @@ from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.records.catalog.metadata_validation import check_service_metadata
 from txconsul.records.catalog.nodes import Node, RegisterRequest, node_of, node_values
 from txconsul.records.catalog.services import NodeService, ServiceAddress, Weights, with_default_port
 from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
-from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.catalog.virtual_ips import TAG, VirtualIPs
 from txconsul.state.kv.sessions import SessionStore
 from txconsul.state.schema.gateway_kinds import TERMINATING

@@ -1,11 +1,12 @@
-"""Rules for the metadata of services."""
+"""Rules for the metadata of nodes and services."""
 
 from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import InvalidRequest
-from txconsul.state.catalog.metadata_validation import check_service_metadata
+from txconsul.records.catalog.metadata_validation import check_service_metadata, node_metadata_problem
+from txconsul.testing import MemoryCluster
 
 
 class MetadataTests(SynchronousTestCase):
@@ -28,3 +29,19 @@ class MetadataTests(SynchronousTestCase):
         self.assertIn("Key is too long (limit: 128", self.refusal({"k" * 129: ""}))
         self.assertIn("reserved for internal use", self.refusal({"consul-wan-federation": "1"}))
         self.assertIn("Value is too long (limit: 512", self.refusal({"k": "v" * 513}))
+
+    def test_bytesOfService(self):
+        """An agent and the catalog have the same limit, in bytes."""
+        with MemoryCluster() as cluster:
+            for value, is_valid in (("é" * 256, True), ("é" * 256 + "e", False)):
+                for path, body in (
+                    ("agent/service", {"Name": "web", "Meta": {"k": value}}),
+                    ("catalog", {"Node": "n", "Address": "a", "Service": {"Service": "web", "Meta": {"k": value}}}),
+                ):
+                    response = cluster["server1"].ask("PUT", f"/v1/{path}/register", body)
+                    self.assertEqual(response.status == 200, is_valid, path)
+                    self.assertEqual(b"Value is too long" in response.body, not is_valid, path)
+
+    def test_charactersOfNode(self):
+        self.assertEqual(node_metadata_problem({"k": "é" * 512}), "")
+        self.assertIn("Value is too long", node_metadata_problem({"k": "é" * 513}))
