@@ -34,13 +34,13 @@ class LimitTests(Files):
         self.cluster.advance(1)
 
     def connect(self, port: int, count: int) -> list[Idle]:
-        """Open idle connections."""
+        """Open idle connections, and return those first that stay open. They arrive in any order."""
         clients: list[Idle] = []
         for _ in range(count):
             address = f"tcp:{self.cluster['server1'].address}:{port}"
             self.cluster.client.connect(address, Factory.forProtocol(Idle)).addCallback(clients.append)
         self.cluster.advance(0.1)
-        return clients
+        return sorted(clients, key=lambda client: not client.is_open)
 
     @slow
     def test_allPorts(self) -> None:

@@ -293,7 +293,9 @@ class SlowLinkTests(SilenceTestCase):
         self.cluster.wire.limit([self.here.name], [self.prefer(far).name], 1000, 3.5)
         self.assertServed(3.1, self.here, "GET", READ)
         self.cluster.advance(10)
-        self.prefer(near).pause(6)
+        router = self.here.agent.routing.router
+        router.prefer(*(router.find("dc2", f"{one.address}:8300") for one in (near, far)))  # the leader is second
+        near.pause(6)
         self.assertServed(3.1, self.here, "GET", f"{READ}&stale")
 
     @slow

@@ -56,6 +56,7 @@ class StreamsTestCase(SynchronousTestCase):
         self.client = self.cluster["client1"]
         self.register("a")
         self.register("b")
+        self.cluster.advance(0.5)  # for the followers
 
     def put(self, path: str, body: Any = b"", method: str = "PUT") -> Response:
         server = self.cluster.leader()
