@@ -129,6 +129,9 @@ class LimitTests(SynchronousTestCase):
 
         def statuses(method: str, target: str) -> Counter[int]:
             cluster.advance(30.0)
+            router = client.agent.routing.router
+            while (first := router.servers_of("dc1")[0]).name != cluster.leader().name:
+                router.failed(first)  # what a follower refuses is tried again later
             waiting = [client.request(method, target, b"x" if method == "PUT" else b"") for _ in range(120)]
             return Counter(cluster.result(one).status for one in waiting)
 

@@ -123,6 +123,7 @@ class CertificateTests(VaultCase):
             vouching = server.agent.server.mesh.authority.vouch(ServerID("x.consul", "dc1"), "server.example")
             verify(self.cluster.result(Deferred.fromCoroutine(vouching))[0], root["RootCert"], self.now())
         self.leader.kill()
+        self.cluster.until(self.cluster.leader)  # an election may take longer than a request waits
         pem = self.assert_signs(agent=self.cluster["client1"])
         self.assertEqual((self.root(), len(x509.load_pem_x509_certificates(pem.encode()))), (root, 2))
 
