@@ -42,6 +42,7 @@ install_tools() {
   wanted=$(cat setup.cfg .ci/constraints.txt | cksum)
   if [ "$(cat "$venv/installed" 2>/dev/null)" != "$wanted" ]; then
     "$(tools_python)" -m venv --clear "$venv" || return
+    "$venv/bin/pip" install --quiet --upgrade pip || return  # Debian's pip needs twice the time
   elif [ -z "$whole_run" ]; then
     return 0
   fi
