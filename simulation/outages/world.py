@@ -134,10 +134,14 @@ class OutagesWorld:
     def _check_doctor(self) -> None:
         """Check that the doctor has no finding. This comes last, so that it changes nothing for the other rules."""
         self._remove_revoked_service()
-        dc = self._dc
-        if "dns" in dc.revoked or dc.token_end < float("inf"):  # only an operator can replace such a token
-            dc.client.ask("PUT", "/v1/agent/token/dns", {"Token": TOKEN}, {"X-Consul-Token": RECOVERY_TOKEN})
+        self._replace_dns_token()
         DoctorRules(self._dc.cluster, TOKEN).check_findings_end()
+
+    def _replace_dns_token(self) -> None:
+        """Replace the token for DNS if it was revoked or expires. Only an operator can do that."""
+        dc = self._dc
+        if "dns" in dc.revoked or dc.token_end < float("inf"):
+            dc.client.ask("PUT", "/v1/agent/token/dns", {"Token": TOKEN}, {"X-Consul-Token": RECOVERY_TOKEN})
 
     def _trace(self, line: str) -> None:
         self.transcript.add(self.clock.now, f"*> {line}")

@@ -232,6 +232,8 @@ class SingleOutagesFault(OutagesWorld):
         self._remove_revoked_service()
         if not dc.client.is_up:
             self._start_agent()
+        if self._fault == "revoke":
+            self._replace_dns_token()
 
 
 class SingleSecuredFault(SecuredWorld):
