@@ -7,8 +7,7 @@ the same node, both addresses get pings: the member has moved if only the other 
 the link may be down, and the check is repeated: gossip would bring the claim again only with the next push/pull.
 
 Silence is no proof: the claim may come from a copy, while the original pauses. So if the former address is claimed
-again soon and responds, it gets the name back. With memberlist it would have kept the name. A ping counts as a claim,
-since the original announces itself only if it has learned of a suspicion.
+again soon and responds, it gets the name back. With memberlist it would have kept the name.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from txconsul.swim.members import Address, SwimMember
-from txconsul.swim.messages import MemberState, Ping
+from txconsul.swim.messages import MemberState, Ping, Suspect, write_message
 from txconsul.swim.outputs import LogLine, NameConflict
 
 if TYPE_CHECKING:
@@ -61,14 +60,20 @@ class MoveChecks:
         self._former: dict[str, tuple[SwimMember, float]] = {}
 
     def on_ping(self, ping: Ping, now: float) -> None:
-        """Start a check if a ping has the name and the former address of a member that has just moved."""
+        """
+        Make the sender of a ping announce itself, if it has the name and the former address of a member that has moved.
+
+        It does that to refute a suspicion. The ping itself is no claim, since it does not show which node has sent it.
+        """
         if ping.source_node not in self._former:
             return
         former, until = self._former[ping.source_node]
         known = self._node.members.get(former.name)
-        is_claim = now < until and (ping.source_addr, ping.source_port) == former.address
-        if is_claim and known is not None and known.address != former.address:
-            self.start(known, former, now)
+        is_former = now < until and (ping.source_addr, ping.source_port) == former.address
+        if is_former and known is not None and known.address != former.address:
+            incarnation = max(known.incarnation, former.incarnation)
+            suspect = Suspect(from_=self._node.name, incarnation=incarnation, node=former.name)
+            self._node.send(former.address, write_message(suspect), former.name)
 
     def start(self, known: SwimMember, other: SwimMember, now: float) -> bool:
         """A name is claimed for another address. Return whether that is checked; otherwise it is a conflict."""

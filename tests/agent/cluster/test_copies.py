@@ -99,6 +99,20 @@ class CopyTests(OperatedTestCase):
         for seed in seeds("copies", 10):
             self.check_original_returns(seed, cut_off)
 
+    def test_otherNodeAtFormerAddress(self):
+        """A server that has moved keeps its name if its old machine starts again with another node ID."""
+        cluster = self.start_open(3, 0)
+        old, other = self.followers()
+        old.kill()
+        moved = self.copy(old)
+        cluster.advance(5)
+        old.rebuild("11111111-1111-4111-8111-111111111111")
+        old.start()
+        for _ in range(10):
+            cluster.advance(1)
+            members = self.get(other, "/v1/agent/members")
+            self.assertEqual([one["Addr"] for one in members if one["Name"] == old.name], [moved.address])
+
     def test_latePing(self):
         """A ping that a server sent before it moved changes nothing."""
         cluster = self.start_open(3, 0)
