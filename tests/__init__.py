@@ -17,7 +17,7 @@ from twisted.trial import _synctest, util
 from txconsul.testing.read_check import check_reads
 
 ROOT = Path(__file__).resolve().parents[1]
-#: The first seed of each search. With any other than 0, Hypothesis also chooses new examples.
+#: The first seed of each search. With any other than 0, Hypothesis and clusters in memory also get new seeds.
 SEED_BASE = int(os.environ.get("TXCONSUL_SEED_BASE", "0"))
 _FACTOR = float(os.environ.get("TXCONSUL_TRIES", "0.3"))
 Test = TypeVar("Test")
@@ -85,6 +85,12 @@ _synctest._setWarningRegistryToNone = lambda modules: None
 
 # With Python's thresholds, collections take a sixth of the CPU time of tests with clusters.
 gc.set_threshold(50_000, 5, 10)
+
+# A search also varies the clusters whose tests name no seed.
+if SEED_BASE:
+    from txconsul.testing import MemoryCluster
+
+    MemoryCluster.__init__.__kwdefaults__["seed"] += SEED_BASE  # type: ignore[index]
 
 # In this process, a read fails if it uses a part of the state that its watch keys do not cover.
 check_reads()

@@ -1,7 +1,7 @@
 """Consul, built anew in Python on Twisted."""
 
 #: Between releases, the next one with C{.dev0}.
-__version__ = "0.6.0"
+__version__ = "0.7.0.dev0"
 
 #: The date of the last release.
 RELEASE_DATE = "2026-12-31T00:00:00Z"

@@ -254,6 +254,13 @@ class SeedTests(SynchronousTestCase):
         cluster.stop()
         return answers
 
+    def test_fixedVersion(self) -> None:
+        """Agents announce a version that no release changes, because its length would change the run."""
+        with MemoryCluster(servers=1, clients=1) as cluster:
+            cluster.advance(1)
+            members = cluster["server1"].ask("GET", "/v1/agent/members").json()
+        self.assertEqual([member["Tags"]["build"].split("+")[0] for member in members], ["1.21.4:txconsul-9.9.9"] * 2)
+
     def test_same(self) -> None:
         """The same seed gives the same ids, times and responses; another one gives others."""
         first, again, other = self.run_once(1), self.run_once(1), self.run_once(2)

@@ -21,6 +21,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
+from txconsul.agent.pools.tags import BUILD
 from txconsul.language.duration import SECOND
 from txconsul.process import notify, raise_file_limit
 from txconsul.records.raft.status import ProcessLimits
@@ -47,6 +48,7 @@ class Environment:
         list.
     @ivar wrote: called with the number of rows that the state store wrote; see L{GarbageCollector}.
     @ivar ping: sends a ping in a simulated network; None for ICMP sockets.
+    @ivar build: the versions of Consul and txconsul that the agent announces to the others.
     """
 
     random: Random
@@ -65,6 +67,7 @@ class Environment:
     limits: Callable[[], ProcessLimits] = ProcessLimits
     memory_blocks: Callable[[], int] = lambda: 0
     ping: Callable[[str], Deferred[None]] | None = None
+    build: str = BUILD
 
     def now_utc(self) -> float:
         """The time of day, in seconds since 1970."""

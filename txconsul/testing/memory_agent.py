@@ -15,6 +15,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
+from txconsul import CONSUL_VERSION
 from txconsul.agent.environment import Environment
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.lifecycle.startup import agent_service
@@ -41,6 +42,9 @@ __all__ = ["MemoryAgent"]
 BEGAN_UTC = 1_700_000_000
 #: The limit of open files that an agent gets.
 FILES = 4096
+#: What simulated agents announce. Its length decides which messages share a packet, so it is the same in each release.
+#: It is later than every release, so that the other agents expect all features.
+SIMULATED_BUILD = f"{CONSUL_VERSION}:txconsul-9.9.9"
 #: The data directory in the configuration, for its check. Nothing is written there.
 _DIRECTORY = "/memory"
 
@@ -57,6 +61,7 @@ class MemoryAgent:
     @ivar cache_disk: for what a client agent stores for a restart without servers; with None, it stores nothing.
     @ivar files: those of a secured agent, by their names in the data directory. They survive restarts.
     @ivar invitation: the line of an invitation to a secured cluster, for its next start.
+    @ivar build: the versions of Consul and txconsul that it announces from its next start on.
     @ivar wall_offset: the error of its wall clock, in seconds.
     @ivar agent: the running agent; None if there is none, or while it waits for C{auto_config} or for its invitation.
     @ivar failure: the error with which the agent ended by itself, if it did.
@@ -71,6 +76,7 @@ class MemoryAgent:
         self.address = address
         self.node_id = node_id
         self.configuration = dict(configuration)
+        self.build = SIMULATED_BUILD
         self.wall_offset = 0.0
         self.agent: Agent | None = None
         self._service: Service | None = None
@@ -158,6 +164,7 @@ class MemoryAgent:
             notify=lambda state: None,
             environment=self._variables,
             ping=self._network.ping,
+            build=self.build,
         )
         reread = self._load_configuration
         self._service = agent_service(

@@ -239,7 +239,9 @@ class ClusterTests(Files):
         impostor.configuration["bootstrap_expect"] = 0
         for agent in cluster.servers[:2]:
             agent.configuration["bootstrap_expect"] = 2
-        cluster.start()
+            agent.start()
+        cluster.until(lambda: cluster.leader() is not None)  # with the impostor, they might first ask it for a minute
+        impostor.start()
         cluster["server1"].ask("PUT", "/v1/kv/a", b"secret")
         cluster.advance(60.0)
         self.assertEqual(impostor.ask("GET", "/v1/kv/a?stale&raw").status, 500)

@@ -34,6 +34,8 @@ KEY = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s="
 PATH = "/v1/txconsul/diagnosis"
 #: The longest time for a response, and for a finding to come or go.
 RESPONSE_SECONDS, NOTICE_SECONDS = 5.1, 30.0
+#: The longest pause between two updates of an agent's coordinates. A failed update is a finding until the next one.
+COORDINATES_SECONDS = 30.0
 
 Diagnosis = dict[str, Any]
 
@@ -324,7 +326,7 @@ class ServerTests(OutageTestCase):
         self.assertIn("1 of 3 voting servers answer", self.diagnosis(old)["Findings"][0]["Cause"])
         for server in self.cluster.servers[1:]:
             server.start()
-        self.assertEqual(self.watch(NOTICE_SECONDS, new)[-1], [])
+        self.assertEqual(self.watch(NOTICE_SECONDS + COORDINATES_SECONDS, new)[-1], [])
 
     def test_downPolicyDeny(self) -> None:
         """With C{down_policy = "deny"}, an expired entry of the cache is not used."""

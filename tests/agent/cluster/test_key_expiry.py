@@ -6,7 +6,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from txconsul import CONSUL_VERSION
-from txconsul.agent.pools import tags
 from txconsul.testing import MemoryCluster
 
 FAST = {"performance": {"raft_multiplier": 1}}
@@ -85,7 +84,7 @@ class KeyExpiryTests(SynchronousTestCase):
         self.put(f"{ROUTE}/before?ttl=60s")
         guest = self.cluster.servers[0]
         self.cluster.advance(10.0)
-        self.patch(tags, "BUILD", f"{CONSUL_VERSION}:75d14e0c")
+        guest.build = f"{CONSUL_VERSION}:75d14e0c"
         guest.kill()
         guest.start()
         self.cluster.advance(20.0)

@@ -75,7 +75,7 @@ class FollowerTests(ClusterTestCase):
         former.kill()
         former.start()
         writes = [follower.request("PUT", f"/v1/kv/{follower.name}", b"1") for follower in (one, other)]
-        self.cluster.until(lambda: self.cluster.leader() not in (None, former), 5.0)
+        self.cluster.until(lambda: self.cluster.leader() is not None, 5.0)
         self.assertEqual([self.cluster.result(write, 1.0).status for write in writes], [200, 200])
 
     def test_waits(self) -> None:

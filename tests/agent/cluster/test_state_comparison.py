@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from unittest.mock import patch
 
 from twisted.internet.defer import gatherResults
 
@@ -10,7 +9,6 @@ from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.cli.invoking import invoke
-from txconsul.agent.pools import tags
 from txconsul.agent.server.raft_data.state_comparison import DIGEST_SECONDS
 from txconsul.errors import Unavailable
 from txconsul.testing import MemoryCluster
@@ -65,9 +63,9 @@ class StateComparisonTests(LoggingTestCase):
         self.follower.agent.server.consensus._applier.pause()
         self.assertIn(f"Not compared: - {self.follower.name}: no response within 50 s", self.verify()[1])
         self.follower.kill()
-        with patch.object(tags, "BUILD", "1.21.4:txconsul-0.4.0"):
-            self.follower.start()
-            self.cluster.advance(5)
+        self.follower.build = "1.21.4:txconsul-0.4.0"
+        self.follower.start()
+        self.cluster.advance(5)
         self.assertIn(f"{self.follower.name}: it runs Consul, or another release", self.verify()[1])
         self.follower.kill(silent=True)
         self.assertIn(f"Not compared: - {self.follower.name}", self.verify()[1])

@@ -12,9 +12,9 @@ from txconsul.testing import MemoryCluster
 PROBLEMS = ("two-primaries", "different-primaries", "no-common-primary")
 
 
-def without_primary_tag(configuration, node_id, *, wan=False, own=tags.server_tags):
+def without_primary_tag(configuration, node_id, build, *, wan=False, own=tags.server_tags):
     """The tags of a server that announces no primary, as Consul's."""
-    found = own(configuration, node_id, wan=wan)
+    found = own(configuration, node_id, build, wan=wan)
     return {name: value.replace("+pd", "") for name, value in found.items() if name != "primary_dc"}
 
 

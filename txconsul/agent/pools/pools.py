@@ -28,6 +28,7 @@ from txconsul.agent.pools.member_log import MemberLog
 from txconsul.agent.pools.members import server_coordinates, stats_of
 from txconsul.agent.pools.new_datacenters import NewDatacenters
 from txconsul.agent.pools.tags import (
+    BUILD,
     LANRules,
     WANRules,
     client_tags,
@@ -118,9 +119,11 @@ class Pools(ReportingMultiService):
         joined: Callable[[], object] = lambda: None,
         is_new_replica: bool = False,
         keys: tuple[Sequence[str], Sequence[str]] | None = None,
+        build: str = BUILD,
     ) -> None:
         """
         @param node_id: the node's UUID.
+        @param build: the versions that the agent announces.
         @param network: resolves names. It also carries each pool that has no C{lan_network} or C{wan_network}.
         @param failed: called once if a pool cannot be opened.
         @param entropy: returns random bytes, for nonces.
@@ -147,6 +150,7 @@ class Pools(ReportingMultiService):
         self._opened = False
         self._opening: Deferred[object] = succeed(None)
         self._node_id = node_id
+        self._build = build
         self._tls_tags = tls_tags(configuration)
         self._added_tags: dict[str, str] = {}
         self._given_keys = None if keys is None else dict(zip(("local", "remote"), keys, strict=True))
@@ -164,7 +168,7 @@ class Pools(ReportingMultiService):
             configuration.serf_lan_bind,
             configuration.serf_lan_advertise,
             _settings(configuration.gossip_lan, LAN, configuration.reconnect_timeout),
-            tags=lan_tags(configuration, node_id),
+            tags=lan_tags(configuration, node_id, build),
             refuse=LANRules(configuration.datacenter, node_id, configuration.node_name).refuse,
             allowed=configuration.serf_lan_allowed_cidrs,
         )
@@ -187,7 +191,7 @@ class Pools(ReportingMultiService):
                     _settings(configuration.gossip_wan, WAN, configuration.reconnect_timeout_wan),
                     reconnect_interval=WAN_RECONNECT_INTERVAL,
                 ),
-                tags=server_tags(configuration, node_id, wan=True),
+                tags=server_tags(configuration, node_id, build, wan=True),
                 refuse=self.wan_rules.refuse,
                 allowed=configuration.serf_wan_allowed_cidrs,
                 compress=True,  # bandwidth between datacenters is expensive, and there are few members
@@ -409,7 +413,7 @@ class Pools(ReportingMultiService):
     def announce_server(self) -> None:
         """Give a new read replica the tags of a server, so that the leader adds it to the Raft group."""
         ring = {name: value for name, value in self.lan.tags.items() if name == RING_TAG}
-        self._change_tags(self.lan, server_tags(self._configuration, self._node_id) | ring)
+        self._change_tags(self.lan, server_tags(self._configuration, self._node_id, self._build) | ring)
 
     def add_tags(self, tags: Mapping[str, str]) -> None:
         """Set tags in all pools. They survive other changes of the tags."""

@@ -66,7 +66,7 @@ AUTO_ENCRYPT_TAG = "auto_encrypt"
 _UNIQUE_IDS_SINCE = (0, 8, 5)
 
 
-def _common_tags(configuration: AgentConfiguration, node_id: str, role: str) -> dict[str, str]:
+def _common_tags(configuration: AgentConfiguration, node_id: str, role: str, build: str) -> dict[str, str]:
     return {
         "role": role,
         "dc": configuration.datacenter,
@@ -75,29 +75,31 @@ def _common_tags(configuration: AgentConfiguration, node_id: str, role: str) -> 
         "vsn": str(configuration.protocol),
         "vsn_min": str(PROTOCOL_MIN),
         "vsn_max": str(PROTOCOL_MAX),
-        "build": "+".join((BUILD, *CLIENT_FEATURES)),
+        "build": "+".join((build, *CLIENT_FEATURES)),
     }
 
 
-def client_tags(configuration: AgentConfiguration, node_id: str) -> dict[str, str]:
+def client_tags(configuration: AgentConfiguration, node_id: str, build: str = BUILD) -> dict[str, str]:
     """Return the tags of a client agent. @param node_id: the node's UUID."""
-    tags = _common_tags(configuration, node_id, "node")
+    tags = _common_tags(configuration, node_id, "node", build)
     timeout = configuration.advertise_reconnect_timeout
     if timeout:
         tags["rc_tm"] = format_duration(round(timeout * SECOND))
     return tags
 
 
-def server_tags(configuration: AgentConfiguration, node_id: str, *, wan: bool = False) -> dict[str, str]:
+def server_tags(
+    configuration: AgentConfiguration, node_id: str, build: str = BUILD, *, wan: bool = False
+) -> dict[str, str]:
     """
     Return the tags of a server.
 
     @param node_id: the node's UUID.
     @param wan: for the WAN pool.
     """
-    tags = _common_tags(configuration, node_id, "consul")
+    tags = _common_tags(configuration, node_id, "consul", build)
     tags |= {
-        "build": "+".join((BUILD, *FEATURES)),
+        "build": "+".join((build, *FEATURES)),
         "port": str(configuration.ports.server),
         "raft_vsn": str(configuration.raft.protocol),
         "acls": str(int(configuration.acl.enabled)),
@@ -125,9 +127,9 @@ def server_tags(configuration: AgentConfiguration, node_id: str, *, wan: bool = 
     return tags
 
 
-def waiting_replica_tags(configuration: AgentConfiguration, node_id: str) -> dict[str, str]:
+def waiting_replica_tags(configuration: AgentConfiguration, node_id: str, build: str = BUILD) -> dict[str, str]:
     """Return the tags of a read replica that may not join the servers yet. They take it for a client agent."""
-    return _common_tags(configuration, node_id, "node") | {"read_replica": "waiting"}
+    return _common_tags(configuration, node_id, "node", build) | {"read_replica": "waiting"}
 
 
 def is_waiting_replica(member: Member) -> bool:

@@ -60,6 +60,7 @@ class ClusterParts:
             joined=lambda: environment.notify("READY=1"),
             is_new_replica=configuration.read_replica and not stores.log.last,
             keys=None if credentials is None else (credentials.lan_keys, credentials.wan_keys),
+            build=environment.build,
         )
         if pools.wan is not None:
             pools.listen(lambda pool, event: wan_servers.on_event(event) if pool is pools.wan else None)

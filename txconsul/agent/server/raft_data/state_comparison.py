@@ -12,7 +12,6 @@ from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.task import deferLater
 
 from txconsul.agent.doctor.waiting import error_message, within
-from txconsul.agent.pools.tags import BUILD
 from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm
 from txconsul.endpoints.operator.cluster import state_digests
@@ -28,7 +27,6 @@ from txconsul.records.operator.state_comparison import (
 )
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import release_of
 from txconsul.state.digests import Digests, differences, digest_tables
 from txconsul.steps import Steps
 
@@ -118,7 +116,7 @@ class StateComparer(Service):
         other = next((one for one in self._lan_servers() if one.id == id and one.status is MemberStatus.ALIVE), None)
         if other is None or self._forwarder is None:
             raise Unavailable("it is not alive")
-        if other.release != release_of(BUILD):
+        if other.release not in (one.release for one in self._lan_servers() if one.id == server.identity().id):
             raise Unavailable("it runs Consul, or another release of txconsul than the leader")
         request = StateDigestsRequest(datacenter=other.datacenter, index=index)
         asking: Deferred[StateDigests] = self._forwarder.ask(other, state_digests.name, request, token)
