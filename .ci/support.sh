@@ -26,7 +26,7 @@ is_there() {
 skip_without() { is_there "$@" || { echo "skipped: it needs $2"; exit 0; }; }
 
 # Print the Python for the tools: the system's, if it has the same minor version as python3 and can make environments.
-# Distributions optimize their builds, and pyenv does not. README's commands always use python3.
+# Distributions optimize their builds, and pyenv does not.
 tools_python() {
   local version='import ensurepip, sys; print(sys.version_info[:2])'
   if [ "$(/usr/bin/python3 -c "$version" 2>/dev/null)" = "$(python3 -c "$version")" ]; then
@@ -61,7 +61,7 @@ install_once() (
   [ "$(cat "$work/$1.installed")" = 0 ]
 ) 9>"$work/$1.lock"
 
-# Provide "tools", and in CI the packages of "debian", "conda" or "npm". End the stage as failed if that is impossible.
+# Provide "tools", and in CI the packages of "python", "debian", "conda" or "npm". If that is impossible, the stage fails.
 needs() {
   local what active
   for what; do

@@ -24,7 +24,11 @@ jobs:
         with:
           fetch-depth: 0 # the stage "readme" also installs from a clone of this checkout
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      # README's commands use the system's Python.
+      - if: matrix.stage == 'readme' || matrix.stage == 'basic'
+        run: sudo script/python-packages
+      - if: matrix.stage == 'lint' || matrix.stage == 'types'
+        uses: actions/setup-python@v6
         with:
           python-version: "3.11"
       - if: matrix.stage == 'lint'

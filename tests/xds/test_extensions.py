@@ -241,7 +241,7 @@ class PropertyOverrideTests(SynchronousTestCase):
         ]
         snapshot = sidecar(extension("property-override", Patches=patches))
         self.assertEqual(generated(snapshot), generated(sidecar()))
-        self.assertIn("txconsul[envoy-json]", configuration(snapshot).missing[0])
+        self.assertIn("xds-protos", configuration(snapshot).missing[0])
 
         proxy = replace(snapshot.proxy, options=replace(snapshot.proxy.options, envoy_api=real_api()))
         resources = configuration(replace(snapshot, proxy=proxy)).resources
@@ -322,7 +322,7 @@ class OwnJSONTests(SynchronousTestCase):
             (self.listener(filter_chains={}), "Listener.filter_chains: expected a list"),
             (self.listener(per_connection_buffer_limit_bytes=-1), "out of range"),
             (self.listener(statPrefix="a", stat_prefix="b"), "twice"),
-            (self.listener(freebind=True), "txconsul[envoy-json]"),
+            (self.listener(freebind=True), "xds-protos"),
         ):
             db = reach(compiled("db"), config={"envoy_listener_json": text})
             result = configuration(known(db, config={"envoy_public_listener_json": text}))

@@ -91,8 +91,8 @@ class EnvoyAPI:
         raise BadSetting(f"{describe((*place, *path))}: {self._why_missing}")
 
 
-NOT_INSTALLED = EnvoyAPI("it is misspelled, or the agent needs the extra txconsul[envoy-json] for it")
-LOADING = EnvoyAPI("the extra txconsul[envoy-json] is not loaded yet")
+NOT_INSTALLED = EnvoyAPI("it is misspelled, or the agent needs the library xds-protos for it")
+LOADING = EnvoyAPI("the library xds-protos is not loaded yet")
 
 
 class Undeclared(Exception):

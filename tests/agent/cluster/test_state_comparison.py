@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-
 from twisted.internet.defer import gatherResults
 
 from tests import slow

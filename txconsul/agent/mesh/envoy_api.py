@@ -57,7 +57,7 @@ def load_envoy_api() -> EnvoyAPI:
     except (OSError, MemoryError):  # this may pass, so it is not cached
         raise
     except Exception as error:  # such as a version of protobuf that is too old for it
-        return EnvoyAPI(f"the extra txconsul[envoy-json] cannot be loaded: {error!r}")
+        return EnvoyAPI(f"the library xds-protos cannot be loaded: {error!r}")
 
 
 class _LoadedAPI(EnvoyAPI):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 try:
     import httpx
 except ModuleNotFoundError as error:
-    raise ModuleNotFoundError("the transports need httpx: pip install 'txconsul[httpx]'", name="httpx") from error
+    raise ModuleNotFoundError("the transports need httpx: pip install httpx", name="httpx") from error
 
 from txconsul.client import Client
 from txconsul.client.web.attempts import Attempts, NoHealthyInstance, service_of, tls_name
