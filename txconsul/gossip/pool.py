@@ -35,6 +35,7 @@ from txconsul.serf.coalesce import Coalescer, MemberCoalescer, UserEventCoalesce
 from txconsul.serf.keyring_queries import KeyResults
 from txconsul.serf.members import Member
 from txconsul.serf.node import SerfNode
+from txconsul.serf.rejoining import RejoinRule
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.swim import outputs as swim
@@ -93,6 +94,7 @@ class GossipPool(Service):
         verify_outgoing: bool = True,
         compress: bool = False,
         refuse: Callable[[list[Member]], str] | None = None,
+        rejoining: RejoinRule | None = None,
         allowed: Sequence[str] = (),
         random: Random | None = None,
         entropy: Callable[[int], bytes] = urandom,
@@ -111,6 +113,7 @@ class GossipPool(Service):
             block the reactor. It is not closed.
         @param compress: compress packets, for a slow network; this costs most of a node's CPU time.
         @param refuse: says why members are refused; see L{SerfNode}.
+        @param rejoining: decides about the joins that nobody has asked for; see L{SerfNode}.
         @param allowed: networks, C{HOST/BITS}, in which members must be; empty for all.
         @param random: a test passes its own, with a seed.
         @param entropy: makes nonces.
@@ -126,6 +129,7 @@ class GossipPool(Service):
         self._advertise = advertise
         self._tags = dict(tags or {})
         self._refuse = refuse
+        self._rejoining = rejoining
         self._random = random or Random()
         wrapping = Wrapping(
             label, keyring, entropy=entropy, verify_incoming=verify_incoming, verify_outgoing=verify_outgoing
@@ -195,6 +199,8 @@ class GossipPool(Service):
             refuse=self._refuse,
             allows=self._protocol.allows,
             sent=lambda size: self.on_measured("serf.msgs.sent", size),
+            rejoining=self._rejoining,
+            stored_addresses=lambda: self.missing_members().values(),
         )
         node.swim.uses_udp = self._protocol.queues is None and self._protocol.by_name is None
         outputs: Mapping[type, Callable[[Any], object]] = {
@@ -207,6 +213,7 @@ class GossipPool(Service):
             serf.NameLost: self._deliver,
             serf.RingChanged: self._on_keys_changed,
             serf.Joined: self._on_joined,
+            serf.RejoinRefused: self._deliver,
             serf.Left: self._on_left,
             serf.BroadcastSent: self._on_broadcast_sent,
             swim.SendPacket: self._protocol.send,

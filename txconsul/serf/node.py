@@ -37,10 +37,11 @@ from txconsul.serf.outputs import (
     Joined,
     Left,
     MemberEvent,
+    RejoinRefused,
 )
 from txconsul.serf.queries import SerfQueries
 from txconsul.serf.query import QueryParameters
-from txconsul.serf.server_members import group_of
+from txconsul.serf.rejoining import LookedAtPool, RejoinRule
 from txconsul.serf.settings import Settings
 from txconsul.serf.swim_delegate import USER_BYTE, SwimDelegate
 from txconsul.serf.tags import read_tags, write_tags
@@ -85,6 +86,8 @@ class SerfNode:
         overhead_bytes: int = 0,
         base: Base | None = None,
         sent: Callable[[int], object] = lambda size: None,
+        rejoining: RejoinRule | None = None,
+        stored_addresses: Callable[[], Iterable[Address]] = tuple,
     ) -> None:
         """
         @param keyring: the pool's keys, which queries may change.
@@ -93,6 +96,8 @@ class SerfNode:
         @param allows: whether members may have an address of 4 or 16 bytes. Members with other addresses are ignored.
         @param base: a pool of which this node is already a member, for simulations.
         @param sent: called with the size of each of Serf's broadcasts, each time that it is sent.
+        @param rejoining: decides about the joins that nobody has asked for; by default a plain L{RejoinRule}.
+        @param stored_addresses: returns those of members that only an earlier run has known.
         @raise TagsTooLong: the tags do not fit.
         """
         self.swim: SwimNode
@@ -128,6 +133,8 @@ class SerfNode:
         self._refuse = refuse
         self._allows = allows
         self._sent = sent
+        self._rejoining = rejoining or RejoinRule()
+        self._stored_addresses = stored_addresses
         self._outputs: list[Event | swim.Output] = []
         self._joining: dict[int, bool] = {}
         self._ignores_old_events = False
@@ -239,7 +246,8 @@ class SerfNode:
         @param is_automatic: nobody has asked for it just now, so the address may be another cluster's.
         @return: a number; L{Joined} reports the result with it.
         """
-        number = self.swim.exchange(address, now, join=True, name=name, looks_first=is_automatic and self._has_group())
+        looks_first = is_automatic and self._rejoining.looks_first(self.members)
+        number = self.swim.exchange(address, now, join=True, name=name, looks_first=looks_first)
         self._joining[number] = ignore_old
         self._handle_swim_outputs(now)
         return number
@@ -401,6 +409,13 @@ class SerfNode:
                 yield
         return self._refuse(with_tags)
 
+    def rejoin_refusal(self, address: Address, servers: list[Member], now: float) -> str:
+        """Return why not to join the pool at an address, which has these living servers; empty to join it."""
+        is_known = any(member.address == address for member in self.members) or address in self._stored_addresses()
+        if refusal := self._rejoining.refusal(self.members, LookedAtPool(address, servers, is_known), now):
+            self._emit(RejoinRefused())
+        return refusal
+
     # ---- outputs of the SWIM node ----
 
     def _handle_swim_outputs(self, now: float) -> None:
@@ -452,6 +467,7 @@ class SerfNode:
                 kind = EventKind.LEAVE if gone.status is MemberStatus.LEFT else EventKind.FAILED
                 self._emit(MemberEvent(kind, gone))
                 self._intents.finish_prune(gone.name)
+        self._rejoining.member_changed(member, now)
 
     def _member(self, member: SwimMember) -> Member:
         try:
@@ -555,11 +571,8 @@ class SerfNode:
             return
         member = self.members.get(self._random.choice(failed))
         if member is not None:
-            self.swim.exchange(member.address, now, join=True, name=member.name, looks_first=self._has_group())
-
-    def _has_group(self) -> bool:
-        """Return whether a living server of this pool announces the ID of its Raft group."""
-        return any(map(group_of, self.members.servers()))
+            looks_first = self._rejoining.looks_first(self.members)
+            self.swim.exchange(member.address, now, join=True, name=member.name, looks_first=looks_first)
 
     def _check_queues(self, now: float) -> None:
         self._alarms.set(now + self.settings.queue_check_interval, self._check_queues)

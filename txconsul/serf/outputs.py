@@ -106,6 +106,10 @@ class Joined(msgspec.Struct, frozen=True):
     problem: str
 
 
+class RejoinRefused(msgspec.Struct, frozen=True):
+    """This node has looked at another pool, and its L{rule<txconsul.serf.rejoining>} does not let it join now."""
+
+
 class Left(msgspec.Struct, frozen=True):
     """This node has left the pool and may be stopped."""
 
@@ -138,6 +142,7 @@ Event = (
     | QueryAnswer
     | QueryEnded
     | Joined
+    | RejoinRefused
     | Left
     | BroadcastSent
     | NameLost

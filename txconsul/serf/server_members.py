@@ -57,6 +57,7 @@ GROUP_MARK = "+gid."
 #: Longer strings cannot be 64-bit numbers.
 _DIGITS_MAX = 20
 _WORD = 1 << 63
+_ACTIVITY = {MemberStatus.FAILED: 1, MemberStatus.LEAVING: 2, MemberStatus.ALIVE: 3}
 
 
 class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
@@ -177,20 +178,17 @@ def group_of(member: Member) -> str:
     return member.tags.get("build", "").partition(GROUP_MARK)[2] if member.status is MemberStatus.ALIVE else ""
 
 
-def other_cluster(own: Iterable[Member], theirs: Iterable[Member]) -> str:
+def by_id(servers: Iterable[ServerParts]) -> dict[str, ServerParts]:
     """
-    Return why the servers of two pools are of different clusters; empty if nothing proves that.
-
-    A name and address in both pools is one machine, whose tags may be outdated in one of them.
+    Return servers by their IDs. Gossip has a renamed server under both names, so the most active member counts, and of
+    equally active ones the first.
     """
-    own, theirs = [*filter(group_of, own)], [*filter(group_of, theirs)]
-    if {(one.name, one.address) for one in own} & {(one.name, one.address) for one in theirs}:
-        return ""
-    for other in theirs:
-        rivals = {group_of(one) for one in own if one.tags.get("dc") == other.tags.get("dc")}
-        if rivals and rivals.isdisjoint(map(group_of, theirs)):
-            return f"the address leads to server {other.name} of another cluster"
-    return ""
+    chosen: dict[str, ServerParts] = {}
+    for server in servers:
+        other = chosen.get(server.id)
+        if other is None or _ACTIVITY.get(server.status, 0) > _ACTIVITY.get(other.status, 0):
+            chosen[server.id] = server
+    return chosen
 
 
 def build_features(tags: Mapping[str, str]) -> list[str]:

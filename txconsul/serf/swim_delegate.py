@@ -6,13 +6,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from txconsul.serf.members import Member
+from txconsul.serf.members import SERVER_ROLE, Member
 from txconsul.serf.messages import BadSerfMessage, MemberStatus, write, write_coordinate
-from txconsul.serf.server_members import GROUP_MARK, other_cluster
 from txconsul.serf.tags import read_tags
 from txconsul.steps import Steps
 from txconsul.swim.delegate import SwimHooks
-from txconsul.swim.members import SwimMember
+from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.messages import MemberState, NodeState, SwimMessageKind
 
 if TYPE_CHECKING:
@@ -20,6 +19,8 @@ if TYPE_CHECKING:
 
 #: The type byte of user messages, which precedes each Serf message.
 USER_BYTE = bytes([SwimMessageKind.USER])
+#: The role of a server in msgpack. To decode the tags of all members of a large pool would take too long.
+_SERVER_MARK = b"\xa6" + SERVER_ROLE.encode()
 
 
 class SwimDelegate(SwimHooks):
@@ -52,14 +53,14 @@ class SwimDelegate(SwimHooks):
             return False
         return old.get("role") == "consul" and bool(old.get("id")) and old["id"] == new.get("id")
 
-    def refuse_rejoin(self, nodes: Sequence[NodeState]) -> str:
-        mark, theirs = GROUP_MARK.encode(), []
+    def refuse_rejoin(self, address: Address, nodes: Sequence[NodeState], now: float) -> str:
+        servers = []
         for node in nodes:
-            if node.meta and mark in node.meta and node.state in (MemberState.ALIVE, MemberState.SUSPECT):
+            if node.meta and _SERVER_MARK in node.meta and node.state in (MemberState.ALIVE, MemberState.SUSPECT):
                 with suppress(BadSerfMessage):
-                    tags = read_tags(node.meta)
-                    theirs.append(Member(node.name, node.addr, node.port, tags, MemberStatus.ALIVE, node.vsn))
-        return other_cluster(self._node.members.servers(), theirs)
+                    if (tags := read_tags(node.meta)).get("role") == SERVER_ROLE:
+                        servers.append(Member(node.name, node.addr, node.port, tags, MemberStatus.ALIVE, node.vsn))
+        return self._node.rejoin_refusal(address, servers, now)
 
     def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
         return self._node.merge_refusal(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from txconsul.steps import Steps
-from txconsul.swim.members import SwimMember
+from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.messages import NodeState
 
 
@@ -40,7 +40,7 @@ class SwimHooks:
         """Whether a claim to a member's name from another address may be a L{move<txconsul.swim.moves>}."""
         return False
 
-    def refuse_rejoin(self, nodes: Sequence[NodeState]) -> str:
+    def refuse_rejoin(self, address: Address, nodes: Sequence[NodeState], now: float) -> str:
         """Why not to join a pool that was only looked at; empty to join it."""
         return ""
 

@@ -311,7 +311,7 @@ class SwimNode:
                 self.emit(result._replace(problem=problem))
             elif not exchange.is_look:
                 self._start_merge(response._replace(join=exchange.join), result, now)
-            elif problem := self.delegate.refuse_rejoin(response.nodes):
+            elif problem := self.delegate.refuse_rejoin(exchange.to, response.nodes, now):
                 self.emit(LogLine(f"Not joining again: {problem}", True))
                 self.emit(result._replace(problem=problem))
             else:

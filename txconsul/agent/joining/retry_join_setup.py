@@ -16,6 +16,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.checks.programs import Start
+from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.joining.discovery import Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.joining.server_search import AddressSource, ServerSearch, entry_source
@@ -47,6 +48,7 @@ def configured_joins(
     *,
     has_leader: Callable[[], bool],
     has_cluster: Callable[[], bool],
+    warnings: AgentWarnings,
     exhausted: Callable[[Failure], object],
     contact: ServerContact,
     more_sources: Iterable[AddressSource],
@@ -57,7 +59,7 @@ def configured_joins(
 
     @param start: starts programs; see L{Discovery}.
     @param has_leader: whether this agent knows a leader, or cannot know.
-    @param has_cluster: whether this agent must stay away from new addresses; see L{ServerSearch}.
+    @param has_cluster: whether this is a server of an open cluster that has had a leader; see L{ServerSearch}.
     @param exhausted: called when a pool could not be joined after the maximum number of attempts; see L{RetryJoin}.
     @param more_sources: for the L{ServerSearch}, in addition to C{retry_join}.
     """
@@ -77,18 +79,27 @@ def configured_joins(
         others = (server for server in pools.lan.core.members.servers() if server.name != configuration.node_name)
         return any(server.status is MemberStatus.ALIVE for server in others) and not is_lost()
 
+    has_tried = False
+
     def join_lan(addresses: list[str]) -> Deferred[int]:
-        """The stored addresses of C{auto_config} may be outdated, which is no fault if the servers were found."""
+        """
+        Join the LAN pool. The first join of a start goes wherever the addresses lead. Once the agent has been in its
+        cluster, each repeat looks first.
+        """
+        nonlocal has_tried
+        is_repeat = has_tried and (lan_join.joined or pools.own_cluster.has_met)
+        has_tried = True
+        # The stored addresses of auto_config may be outdated, which is no fault if the servers were found.
         if configuration.auto_config.enabled and not pools.is_lost():
             alive = (member for member in pools.lan.core.members if member.status is MemberStatus.ALIVE)
             known = [join_address(host_of(one.addr), one.port) for one in alive if server_of(one) is not None]
             addresses = list(dict.fromkeys([*known, *addresses]))
-        return pools.join(addresses)
+        return pools.join(addresses, is_automatic=is_repeat and bool(pools.own_cluster.id))
 
     def joins_again() -> bool:
-        return is_lost() and not has_cluster()
+        return is_lost() and (bool(pools.own_cluster.id) or not has_cluster())
 
-    lan_join = RetryJoin(settings, find, join_lan, joins_again, clock, exhausted, is_found=is_found)
+    lan_join: RetryJoin = RetryJoin(settings, find, join_lan, joins_again, clock, exhausted, is_found=is_found)
     lan_join.setServiceParent(joins)
     pools.listen(lambda pool, event: lan_join.pool_changed() if pool is pools.lan else None)
     entries = configuration.retry_join if configuration.retry_interval <= SEARCH_INTERVAL_MAX else ()
@@ -97,7 +108,7 @@ def configured_joins(
         *more_sources,
     ]
     search = ServerSearch(
-        pools, sources, lambda: contact.is_lost or not has_leader(), has_cluster, rng, lan_join.retry_now
+        pools, sources, lambda: contact.is_lost or not has_leader(), has_cluster, warnings, rng, lan_join.retry_now
     )
     search.setServiceParent(joins)
     if configuration.server:

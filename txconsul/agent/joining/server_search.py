@@ -7,7 +7,7 @@ first success.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -16,6 +16,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
+from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.joining.discovery import is_discovered
 from txconsul.agent.joining.retry_join import Find
 from txconsul.agent.pools.join_addresses import resolve
@@ -24,12 +25,16 @@ from txconsul.agent.timers import in_background
 from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool, JoinFailed
-from txconsul.gossip.protocol import addr_of, host_of
+from txconsul.gossip.protocol import addr_of, host_of, printable
 from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address
 from txconsul.metrics.jobs import NoJob
+from txconsul.records.operator.client_problems import OTHER_CLUSTER
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.serf.outputs import Event, EventKind, MemberEvent, RejoinRefused
+from txconsul.serf.rejoining import FOLLOW_REBUILT_SECONDS, OtherCluster
 from txconsul.serf.server_members import server_of
+from txconsul.swim.members import Address
 
 #: The least seconds between two rounds. A random part of one second is added, and of C{SECONDS_PER_MEMBER} for each
 #: alive member: one agent that finds a server is enough for its whole pool.
@@ -50,6 +55,9 @@ class ServerSearch(Service):
     """
     Each round tries the stored addresses, those of failed servers and of Serf's snapshot, and then the configured ones.
     It does not wait for the round before, since an attempt at a silent host takes long.
+
+    L{txconsul.serf.rejoining} decides whether an address is joined. While the agent waits before it follows another
+    cluster, each round asks that cluster again, and also the former members of the agent's own.
     """
 
     jobs = NoJob("retry_join reports its attempts, and the doctor reports failed servers")
@@ -60,25 +68,27 @@ class ServerSearch(Service):
         sources: Sequence[AddressSource],
         has_no_leader: Callable[[], bool],
         has_cluster: Callable[[], bool],
+        warnings: AgentWarnings,
         rng: Random,
         joined: Callable[[], object],
     ) -> None:
         """
         @param sources: the configured addresses. They are used while the pool has no server.
         @param has_no_leader: whether to try the stored addresses although the pool has a server.
-        @param has_cluster: whether this is a server that has had a leader. The configured addresses may lead to another
-            cluster by now, so it tries only those at which it knows a server, and only while it has no leader.
+        @param has_cluster: whether this is a server that has had a leader. It uses the configured addresses only while
+            it has no leader. If its cluster has no ID, it tries only those at which it knows a server.
         @param joined: called when a configured address was joined.
         """
         self._pools = pools
         self._sources = sources
         self._has_no_leader = has_no_leader
         self._has_cluster = has_cluster
+        self._warnings = warnings
         self._rng = rng
         self._joined = joined
         self._alarm = Alarm(pools.lan.clock, self._search)
         self._asking: dict[AddressSource, Deferred[None]] = {}
-        self._is_scheduled = self._was_lost = False
+        self._is_scheduled = self._was_lost = self._was_waiting = False
         pools.listen(self._on_event)
 
     def startService(self) -> None:
@@ -94,23 +104,47 @@ class ServerSearch(Service):
             asking.cancel()
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
-        if not (self.running and pool is self._pools.lan and isinstance(event, MemberEvent)):
+        if not self.running or pool is not self._pools.lan:
             return
-        if not self._is_scheduled and event.kind is not EventKind.JOIN and server_of(event.member) is not None:
-            self._schedule()
+        if isinstance(event, RejoinRefused):
+            self._update_warning()
+            if self._awaited() and not self._was_waiting:  # its own cluster gets the same chance to respond
+                self._search()
+                self._alarm.start(FOLLOW_REBUILT_SECONDS)
+        elif isinstance(event, MemberEvent) and server_of(event.member) is not None:
+            self._update_warning()
+            if not self._is_scheduled and event.kind is not EventKind.JOIN:
+                self._schedule()
+
+    def _other_clusters(self) -> list[OtherCluster]:
+        return self._pools.own_cluster.other_clusters(self._pools.lan.clock.seconds())
+
+    def _awaited(self) -> list[OtherCluster]:
+        """Return the clusters that the agent follows after a wait, unless its own returns."""
+        return [other for other in self._other_clusters() if other.wait is not None]
+
+    def _update_warning(self) -> None:
+        others = self._other_clusters()
+        if others and (self._pools.is_lost() or self._has_no_leader()):
+            if OTHER_CLUSTER not in self._warnings.codes:
+                self._warnings.add(OTHER_CLUSTER, _describe_wait(others[0]))
+        else:
+            self._warnings.remove(OTHER_CLUSTER)
 
     def _schedule(self) -> None:
         members = self._pools.lan.core.members
-        alive = len(members) - len(members.failed) - len(members.left)
+        alive = 0 if self._was_waiting else len(members) - len(members.failed) - len(members.left)
         self._is_scheduled = True
         self._alarm.start(ROUND_SECONDS + self._rng.random() * (1 + alive * SECONDS_PER_MEMBER))
 
     def _search(self) -> None:
         lan, is_alone = self._pools.lan, self._pools.is_lost()
-        members = (lan.core.members.get(name) for name in lan.core.members.failed)
-        failed = [(host_of(one.addr), one.port) for one in members if one is not None and server_of(one) is not None]
+        gone = [one for name in lan.core.members.failed if (one := lan.core.members.get(name)) is not None]
+        failed = [one.address for one in gone if server_of(one) is not None]
+        awaited = [other.address for other in self._awaited()]
         is_lost = is_alone or self._has_no_leader()
-        self._is_scheduled = False
+        self._is_scheduled, self._was_waiting = False, bool(awaited)
+        self._update_warning()
         if lan.core.is_leaving:
             return
         has_left = self._has_cluster() and any(one.status is MemberStatus.LEFT for one in lan.core.members.servers())
@@ -122,8 +156,12 @@ class ServerSearch(Service):
         if not is_lost:
             lan.forget_missing_members()
         else:
-            self._join(failed)
-            self._join([(host_of(addr), port) for addr, port in lan.missing_members().values()])
+            self._join(_host_ports(failed))
+            self._join(_host_ports(lan.missing_members().values()))
+        if awaited:
+            self._join(_host_ports(one for one in self._pools.own_cluster.last_servers() if one not in failed))
+            self._join(_host_ports(one.address for one in gone if server_of(one) is None))
+            self._join(_host_ports(awaited), is_configured=True)
         for source in self._sources if (self._has_no_leader() if self._has_cluster() else is_alone) else ():
             if source not in self._asking:
                 asking = self._asking[source] = in_background(self._ask(source), _log, "A search for servers failed")
@@ -135,7 +173,7 @@ class ServerSearch(Service):
     async def _ask(self, source: AddressSource) -> None:
         with suppress(TxconsulError):
             addresses = await source()
-            if self._has_cluster():
+            if self._has_cluster() and not self._pools.own_cluster.id:
                 known = {member.address for member in self._pools.lan.core.members.servers()}
                 addresses = [(host, port) for host, port in addresses if (addr_of(host), port) in known]
             if self.running:
@@ -153,6 +191,23 @@ class ServerSearch(Service):
             if is_configured:
                 joining.addCallback(lambda _: self._joined())
             joining.addErrback(lambda failure: failure.trap(JoinFailed))
+
+
+def _host_ports(addresses: Iterable[Address]) -> list[HostPort]:
+    return [(host_of(addr), port) for addr, port in addresses]
+
+
+def _describe_wait(other: OtherCluster) -> str:
+    address = join_address(host_of(other.address[0]), other.address[1])
+    outcome = (
+        "A server with Raft data never joins another cluster by itself. To move it, give it an empty data directory"
+        if other.wait is None
+        else f"It joins that cluster if none of its own servers responds within {other.wait:.0f} s"
+    )
+    return (
+        f"This agent waits for the servers of its own cluster. {address} leads to server {printable(other.server)} of"
+        f" another cluster. {outcome}"
+    )
 
 
 def entry_source(entry: str, default_port: int, network: INetwork, find: Find) -> AddressSource:

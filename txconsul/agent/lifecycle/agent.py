@@ -344,6 +344,7 @@ class Agent(ReportingMultiService):
                 ),
                 # The keys of a secured cluster keep other clusters away.
                 has_cluster=lambda: configuration.server and not configuration.is_secured and self.server.ready.called,
+                warnings=self._basic.warnings,
                 exhausted=self._basic.failed,
                 contact=self._requests.contact,
                 more_sources=self._cluster.join_sources,

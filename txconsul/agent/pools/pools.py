@@ -52,6 +52,7 @@ from txconsul.serf.keyring_tag import RING_TAG, ring_digest
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event
+from txconsul.serf.rejoining import OwnCluster, RejoinRule
 from txconsul.serf.server_members import GROUP_MARK, server_of
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import Inline, Worker
@@ -98,6 +99,7 @@ class Pools(ReportingMultiService):
 
     @ivar lan: the LAN pool.
     @ivar wan: the WAN pool; None if this agent is not in it.
+    @ivar own_cluster: what the LAN pool remembers of its cluster. A secured one needs none, and leaves it empty.
     """
 
     _log = Logger("txconsul.agent")
@@ -161,6 +163,7 @@ class Pools(ReportingMultiService):
             self.listen(self._unused_keyrings.on_event)
         self.wan_rules = WANRules(configuration.datacenter)
         lan_tags = waiting_replica_tags if is_new_replica else server_tags if configuration.server else client_tags
+        self.own_cluster = OwnCluster(configuration.node_name)
         self.lan = self._pool(
             lan_network or network,
             configuration.node_name,
@@ -170,6 +173,7 @@ class Pools(ReportingMultiService):
             _settings(configuration.gossip_lan, LAN, configuration.reconnect_timeout),
             tags=lan_tags(configuration, node_id, build),
             refuse=LANRules(configuration.datacenter, node_id, configuration.node_name).refuse,
+            rejoining=self.own_cluster if keys is None else RejoinRule(),
             allowed=configuration.serf_lan_allowed_cidrs,
         )
         # An agent that restarts during an outage may have no other way to find the servers.
@@ -193,6 +197,7 @@ class Pools(ReportingMultiService):
                 ),
                 tags=server_tags(configuration, node_id, build, wan=True),
                 refuse=self.wan_rules.refuse,
+                rejoining=RejoinRule(),
                 allowed=configuration.serf_wan_allowed_cidrs,
                 compress=True,  # bandwidth between datacenters is expensive, and there are few members
             )
@@ -212,6 +217,7 @@ class Pools(ReportingMultiService):
         *,
         tags: dict[str, str],
         refuse: Callable[[Iterable[Member]], str],
+        rejoining: RejoinRule,
         allowed: Sequence[str],
         compress: bool = False,
     ) -> GossipPool:
@@ -239,6 +245,7 @@ class Pools(ReportingMultiService):
             entropy=self._entropy,
             tags=tags,
             refuse=refuse,
+            rejoining=rejoining,
             allowed=allowed,
             compress=compress,
         )
@@ -339,12 +346,13 @@ class Pools(ReportingMultiService):
 
     # ---- commands ----
 
-    def join(self, addresses: Sequence[str], *, wan: bool = False) -> Deferred[int]:
+    def join(self, addresses: Sequence[str], *, wan: bool = False, is_automatic: bool = False) -> Deferred[int]:
         """
         Join a pool through all given addresses. Earlier user events are ignored.
 
         @param addresses: see L{join_all}; the default port is that of this agent's own pool.
         @param wan: join the WAN pool.
+        @param is_automatic: see L{GossipPool.join}.
         @return: a Deferred firing with the number of agents that were joined. It fails with
             L{CannotJoin<txconsul.agent.pools.join_addresses.CannotJoin>} if there were none, or L{InvalidRequest} if
             this agent does not have the pool.
@@ -366,7 +374,7 @@ class Pools(ReportingMultiService):
             self._network,
             addresses,
             port,
-            lambda host, port: pool.join(host, port, ignore_old=True),
+            lambda host, port: pool.join(host, port, ignore_old=True, is_automatic=is_automatic),
             pool.clock,
             nameserver=self._nameserver(),
         )

@@ -12,6 +12,7 @@ from txconsul.endpoints.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentReport, Finding
+from txconsul.serf.rejoining import FOLLOW_SECONDS
 
 
 class WarningWords(NamedTuple):
@@ -46,6 +47,15 @@ WARNINGS: Mapping[str, WarningWords] = {
         "The leader of another cluster sends its log to {}. Such a server refuses it and keeps its own data, which "
         "client agents may use. Its log names that leader.",
         WAY_OUT,
+        CRITICAL,
+    ),
+    codes.OTHER_CLUSTER: WarningWords(
+        "{} waits for its own cluster, and finds another one",
+        "The servers of its own cluster do not respond to {}, and retry_join or a former address leads to another "
+        f"cluster. A client agent joins that one after {FOLLOW_SECONDS:.0f} s. A server with Raft data never does. "
+        "The log there names the address.",
+        "If its own servers should run, start them, or repair the network. To move a client agent at once, run "
+        "'txconsul join' with that address. To move a server, give it an empty data directory.",
         CRITICAL,
     ),
     codes.NEEDS_RESTART: WarningWords(
@@ -125,7 +135,10 @@ WARNINGS: Mapping[str, WarningWords] = {
         "The Raft data of {} was lost",
         "The Raft data of {} was missing at a start, and no leader has sent it again. A cluster that was founded "
         "afterwards has none of the earlier data.",
-        f"Start the other servers, put back a copy of the data directory, or restore a snapshot. {_CONFIRM}",
+        "Start the other servers, or put back a copy of the data directory. If they are gone for good and there is no "
+        "leader, stop this server, delete the file 'protection' in its data directory, and start it with "
+        "bootstrap_expect = 1. When it leads, restore a snapshot. To keep a new, empty cluster instead, delete that "
+        "file, and run txconsul reload there.",
         CRITICAL,
     ),
     codes.LOST_DATA_FILES: WarningWords(
