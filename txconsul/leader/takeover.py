@@ -25,7 +25,7 @@ from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.raft.log import Server
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import ServerParts
+from txconsul.serf.server_members import ServerParts, by_id
 from txconsul.state.commands import encode_command
 from txconsul.state.store import Store
 
@@ -108,7 +108,7 @@ class PrimaryAgreement:
 
     def _voters(self, matches: Callable[[ServerParts | None], bool]) -> str:
         """The names of the voters that match. A voter that gossip does not have is None, and named by its address."""
-        servers = {server.id: server for server in self._lan()}
+        servers = by_id(self._lan())
         voters = [(servers.get(voter.id), voter) for voter in possible_voters(self._store, self._consensus, servers)]
         return ", ".join(
             sorted(server.name if server else voter.address for server, voter in voters if matches(server))

@@ -22,6 +22,7 @@ from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import KnownServer, LostServer
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.serf.members import Member
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.storage.file_writer import Content, FileWriter
@@ -113,6 +114,8 @@ class MemberHistory:
         elif server is None:
             if kind is EventKind.FAILED:
                 self.failed_clients[member.name] = self._now()
+        elif self._lives_under_other_name(server):
+            return
         elif kind is EventKind.FAILED:
             self._on_failed(server)
         elif kind is EventKind.LEAVE:
@@ -166,6 +169,10 @@ class MemberHistory:
         for name, lost in list(self._lost.items()):
             if name == member.name or lost.server.id == member.tags.get("id"):
                 del self._lost[name]
+
+    def _lives_under_other_name(self, server: ServerParts) -> bool:
+        alive = (one for one in self._pool.core.members.servers() if one.status is MemberStatus.ALIVE)
+        return any(one.tags.get("id") == server.id and one.name != server.name for one in alive)
 
     def _on_failed(self, server: ServerParts) -> None:
         record = LostServer(**asdict(known_server(server)), failed_at=self._now())

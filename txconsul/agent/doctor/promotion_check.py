@@ -42,7 +42,7 @@ from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.records.query import Context, QueryOptions
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import ANNOUNCES_PRIMARY, ServerParts, server_of
+from txconsul.serf.server_members import ANNOUNCES_PRIMARY, ServerParts, by_id, server_of
 from txconsul.state.db.uuid_keys import digits
 from txconsul.steps import Steps
 
@@ -151,7 +151,7 @@ class PromotionChecker:
         acls = await self._acls(server, responds and not paused) if configuration.acl.enabled else None
         tables, federation = server.store.tables, self._federation()
         authority = tables.ca_config.rows.get("") if configuration.connect.enabled else None
-        known = {one.id: one for one in self._servers()}
+        known = by_id(self._servers())
         voters = possible_voters(server.store, server.consensus, known)
         return assess_promotion(
             PromotionFacts(

@@ -527,10 +527,12 @@ class Reporter:
 def servers_in(members: Iterable[Member], datacenter: str) -> list[ServerParts]:
     """
     Return the servers of a datacenter among the members of a gossip pool, sorted by name. Servers that have left are
-    not included.
+    not included, nor are the former names of living ones.
     """
-    servers = [server_of(member) for member in members if member.status is not MemberStatus.LEFT]
+    parsed = [server_of(member) for member in members if member.status is not MemberStatus.LEFT]
+    servers = [server for server in parsed if server is not None and server.datacenter == datacenter]
+    living = {server.id for server in servers if server.id and server.status is MemberStatus.ALIVE}
     return sorted(
-        [server for server in servers if server is not None and server.datacenter == datacenter],
+        [server for server in servers if server.status is not MemberStatus.FAILED or server.id not in living],
         key=lambda server: server.name,
     )

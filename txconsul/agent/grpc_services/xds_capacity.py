@@ -20,7 +20,7 @@ from txconsul.agent.grpc_services.server_discovery import ready_servers
 from txconsul.agent.requests.routing import Routing
 from txconsul.driver import Alarm
 from txconsul.metrics.metrics import Gauge
-from txconsul.serf.server_members import ServerParts
+from txconsul.serf.server_members import ServerParts, by_id
 from txconsul.state.schema.usage import MESH
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ class XDSCapacity:
         """Those that can take streams. A dataplane uses the same port number at all servers."""
         if not self._enabled:
             return []
-        known = {server.id: server for server in self._routing.router.locals() if isinstance(server, ServerParts)}
+        known = by_id(server for server in self._routing.router.locals() if isinstance(server, ServerParts))
         own = known.pop(self._node_id, None)
         ready = [known[server.id] for server in ready_servers(self._server) if server.id in known]
         return [server for server in ready if own is not None and _ports(server) == _ports(own)]

@@ -16,7 +16,7 @@ from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import ServerParts, release_of, server_of, without_feature
+from txconsul.serf.server_members import ServerParts, by_id, release_of, server_of, without_feature
 
 _NODE_STATUS = {
     MemberStatus.ALIVE: NodeStatus.ALIVE,
@@ -24,7 +24,6 @@ _NODE_STATUS = {
     MemberStatus.LEFT: NodeStatus.LEFT,
     MemberStatus.FAILED: NodeStatus.FAILED,
 }
-_ACTIVITY = {MemberStatus.FAILED: 1, MemberStatus.LEAVING: 2, MemberStatus.ALIVE: 3}
 
 
 def servers_in(pool: GossipPool | None) -> list[ServerParts]:
@@ -83,14 +82,8 @@ class ServersOfPool:
         return () if self._pool.node is None else list(self._pool.node.members)
 
     def parts(self) -> Iterator[ServerParts]:
-        """All servers of the datacenter. A renamed one is in the pool twice; its most active member counts."""
-        servers: dict[str, ServerParts] = {}
-        for server in servers_in(self._pool):
-            if server.datacenter == self._datacenter:
-                other = servers.get(server.id)
-                if other is None or _ACTIVITY.get(server.status, 0) > _ACTIVITY.get(other.status, 0):
-                    servers[server.id] = server
-        return iter(servers.values())
+        """Return each server of the datacenter once, also a renamed one."""
+        return iter(by_id(one for one in servers_in(self._pool) if one.datacenter == self._datacenter).values())
 
     def servers(self) -> list[Known]:
         return [

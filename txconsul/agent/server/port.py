@@ -18,6 +18,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.grpc_services.forwarded import forwarded_methods
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.server.datacenter_members import servers_in
 from txconsul.agent.server.native_tls import NativeTLS
 from txconsul.agent.server.server import ServerService
 from txconsul.api.body_limits import BODY_BYTES_MAX
@@ -44,8 +45,9 @@ from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.rpc_api.grpc_methods import GRPCMethods
 from txconsul.rpc_api.health_subscriptions import HealthSubscriptions
 from txconsul.rpc_api.methods import AUTO_CONFIG, WITHOUT_CERTIFICATE
-from txconsul.serf.outputs import Event, EventKind, MemberEvent
-from txconsul.serf.server_members import server_of
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import Event, MemberEvent
+from txconsul.serf.server_members import by_id, server_of
 
 #: Seconds that other agents may wait for responses while this one stops.
 FINISH_SECONDS = 1.0
@@ -187,15 +189,11 @@ class OwnPort(Service):
         Follow the addresses of servers. The address in the gossip pool counts more than the one in the Raft
         configuration: a server that moved may be needed to change that.
         """
-        if pool is not self._lan or not isinstance(event, MemberEvent):
+        if pool is not self._lan or not isinstance(event, MemberEvent) or server_of(event.member) is None:
             return
-        server = server_of(event.member)
-        if server is None or not server.id or server.datacenter != self._configuration.datacenter:
-            return
-        if event.kind in (EventKind.LEAVE, EventKind.REAP):
-            self._addresses.pop(server.id, None)
-        else:
-            self._addresses[server.id] = server.address
+        newest_first = [one for one in reversed(servers_in(pool)) if one.datacenter == self._configuration.datacenter]
+        servers = by_id(one for one in newest_first if one.id and one.status is not MemberStatus.LEFT)
+        self._addresses = {id: server.address for id, server in servers.items()}
         self.port.server_hosts = frozenset(split_address(address)[0] for address in self._addresses.values())
 
     def _dial(self, address: str, protocol: IProtocol, on_progress: Callable[[bool], object]) -> Deferred[None]:

@@ -27,7 +27,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.rpc.raft.decoding import RaftHeader
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc_api.forwarder import Forwarder
-from txconsul.serf.server_members import ServerParts
+from txconsul.serf.server_members import ServerParts, by_id
 from txconsul.state.origin import ASSIGNED, stored_origin
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
@@ -149,7 +149,7 @@ class GroupID(Service):
         @return: empty while a server cannot tell, or the origin is not stored.
         @raise TxconsulError: a server does not respond.
         """
-        consensus, servers = self._consensus, {server.id: server for server in self._servers()}
+        consensus, servers = self._consensus, by_id(self._servers())
         others = [member.id for member in consensus.configuration.servers if member.id != consensus.id]
         origin = stored_origin(self._store).removeprefix(ASSIGNED)
         if not origin or any(id not in servers or servers[id].release < SINCE for id in others):
