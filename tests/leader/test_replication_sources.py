@@ -120,6 +120,54 @@ class SourceTestCase(LoggingTestCase):
 
 
 @slow
+class NothingToLoseTests(SourceTestCase):
+    """Two new datacenters federate, and the primary then restores the snapshot of another cluster."""
+
+    def restore_after(self, write):
+        """Return the sources that are paused after the restore. @param write: changes the new datacenters first."""
+        settings = {"primary_datacenter": "dc1", "acl": acl(enable_token_replication=True)}
+        real = MemoryCluster(configuration=settings, seed=2).start()
+        self.put(real["server1"], "config", DEFAULTS)
+        self.put(real["server1"], "kv/g/a", "1")
+        snapshot = ask(real["server1"], "GET", "snapshot").body
+        real.stop()
+        cluster = self.cluster = MemoryCluster(datacenters=("dc1", "dc2"), configuration=settings)
+        self.primary, self.secondary = cluster.servers
+        self.secondary.configuration["kv_replication"] = [{"prefix": "g/", "source_datacenter": "dc1"}]
+        cluster.start().advance(8)
+        write()
+        cluster.advance(4)
+        self.put(self.primary, "snapshot", snapshot)
+        cluster.advance(12)
+        paused = self.paused()
+        self.assertEqual(self.has("kv/g/a") and ask(self.secondary, "GET", "kv/g/a?raw").text == "1", not paused)
+        cluster.stop()
+        return paused
+
+    def test_untouched(self):
+        self.assertEqual(self.restore_after(lambda: None), [])
+
+    def test_equalCopy(self):
+        self.assertEqual(self.restore_after(lambda: self.put(self.primary, "config", DEFAULTS)), [])
+
+    def test_losses(self):
+        """Whatever a user has made is kept, whether the restore would delete or overwrite it."""
+        anonymous = {"AccessorID": ANONYMOUS, "ServiceIdentities": [{"ServiceName": "web"}]}
+        for path, body in (
+            ("config", {**DEFAULTS, "Protocol": "grpc"}),
+            ("acl/policy", {"Name": "mine"}),
+            (f"acl/token/{ANONYMOUS}", anonymous),
+            ("kv/g/a", "other"),
+            ("agent/service/register", {"Name": "web", "Port": 1, "Connect": {"Native": True}}),
+        ):
+
+            def write(path=path, body=body):
+                self.put(self.secondary if "register" in path else self.primary, path, body)
+
+            self.assertEqual(self.restore_after(write), ["dc1"], path)
+
+
+@slow
 class PauseTests(SourceTestCase):
     """The source comes back with an empty disk."""
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
-from itertools import compress
+from itertools import chain, compress
 from math import nan
 from typing import Generic, Protocol, TypeVar
 
@@ -166,6 +166,9 @@ class ReplicatedType(Protocol[Item]):
     def is_same(self, ours: Item, theirs: Item, /) -> bool:
         """Whether two records are equal."""
 
+    def is_automatic(self, record: Item, /) -> bool:
+        """Return whether a new cluster creates such a record by itself, so that no user's work is in it."""
+
     async def readable(self, records: Sequence[Item]) -> list[bool]:
         """For each of up to L{REQUESTS_AT_ONCE} records, whether the primary's list would have it if it existed."""
 
@@ -237,6 +240,10 @@ class Replication(Service, ABC):
     @abstractmethod
     async def pending_deletions(self) -> PendingDeletions:
         """Compare now, without changing anything."""
+
+    @abstractmethod
+    async def would_lose_data(self) -> bool:
+        """Return whether a round would now delete or overwrite anything but what a new cluster creates by itself."""
 
     @abstractmethod
     async def copy(self, min_index: int) -> int:
@@ -345,6 +352,23 @@ class Replicator(Replication, Generic[Item]):
         gone, _ = await self._server.slices.run(self._differences(response.value, self._type.present()))
         names = tuple(map(self._type.label, gone[:NAMES_MAX]))
         return PendingDeletions(subject=self.subject, stored=len(self._type.present()), deleted=len(gone), names=names)
+
+    async def would_lose_data(self) -> bool:
+        replicated_type, slices = self._type, self._server.slices
+        keys = await slices.run(self._keys_of_users(replicated_type.present()))
+        if not keys:
+            return False
+        listed = (await replicated_type.list_remote(QueryOptions())).value
+        gone, changed = await slices.run(self._differences(listed, replicated_type.present()))
+        return not keys.isdisjoint(map(replicated_type.key, chain(gone, changed)))
+
+    def _keys_of_users(self, present: Sequence[Item]) -> Steps[set[Hashable]]:
+        """Return the keys of the records that no new cluster has."""
+        keys: set[Hashable] = set()
+        for records in in_steps(present):
+            keys.update(self._type.key(record) for record in records if not self._type.is_automatic(record))
+            yield
+        return keys
 
     async def copy(self, min_index: int) -> int:
         server, replicated_type = self._server, self._type

@@ -1,5 +1,6 @@
 """
 Pauses replication while its source is another cluster than before, such as a primary datacenter with empty disks.
+It goes on if that deletes and overwrites nothing but what a new cluster creates by itself.
 
 The identity of each source is in the system metadata, so it outlasts restarts and leaders. The pause itself is not
 stored: each attempt compares again, and so notices that the source was restored.
@@ -44,6 +45,8 @@ SUCCESS_KEYS = "txconsul-replicated/"
 STORE_SUCCESS_SECONDS = 600
 #: Seconds between two looks at the servers in gossip.
 CHECK_SECONDS = 2.0
+#: Seconds for which a cluster whose data would replace copies is not compared again. That lists all its records.
+COMPARE_SECONDS = 15.0
 
 
 def _write(server: ServerContext, key: str, value: str | None) -> Deferred[object]:
@@ -79,6 +82,8 @@ class VerifiedSource(ReplicationSource):
         self._replacements = 0
         #: How often a pause has ended. A check that began before must not start it again.
         self._resumptions = 0
+        #: The cluster whose data would replace copies, and when that was found.
+        self._harmful = ClusterIdentity(), 0.0
         #: By key, the times of the last successes that are not stored yet.
         self._successes: dict[str, int] = {}
 
@@ -119,8 +124,31 @@ class VerifiedSource(ReplicationSource):
                 return False
         return True
 
+    async def _loses_nothing(self, other: ClusterIdentity) -> bool:
+        """
+        Return whether this datacenter can follow another cluster without losing anything that users have made. The
+        copies here may be the last ones, so any doubt counts as a loss.
+        """
+        now, (harmful, since) = self._server.clock.seconds(), self._harmful
+        if (other == harmful and now - since < COMPARE_SECONDS) or self._replaces_used_roots(other):
+            return False
+        try:
+            for replication in self.replications:
+                if await replication.would_lose_data():
+                    self._harmful = other, now
+                    return False
+        except TxconsulError:
+            return False
+        return True
+
+    def _replaces_used_roots(self, other: ClusterIdentity) -> bool:
+        """Return whether services here are in a mesh whose root certificates another cluster lacks."""
+        roots, tables = self._known().roots, self._server.store.tables
+        is_replaced = bool(roots) and set(roots).isdisjoint(other.roots)
+        return is_replaced and any(map(tables.names_of_kind, ("connect-enabled", "mesh-gateway")))
+
     async def _verify(self) -> None:
-        """@raise ReplicationPaused: it is another cluster."""
+        """@raise ReplicationPaused: it is another cluster, and to follow it would lose data."""
         resumptions, seen = self._resumptions, await self._read()
         try:
             is_known = await self._is_known(seen)
@@ -129,13 +157,23 @@ class VerifiedSource(ReplicationSource):
                 f"replication is paused until it is known that {self.datacenter} is the same cluster as before:"
                 f" {error}. If it is a new one, {self._remedy()}"
             ) from None
-        if not is_known and resumptions != self._resumptions:
+        if is_known:
+            await self._writing.run(lambda: self._remember(self._known().updated(seen.identity)))
+        elif await self._loses_nothing(seen.identity):
+            await self._writing.run(self._follow, seen.identity)
+        elif resumptions != self._resumptions:
             raise Unavailable(f"datacenter {self.datacenter} was restored or confirmed during the query")
-        if not is_known:
+        else:
             self._pause()
             raise ReplicationPaused(self.problem)
-        await self._writing.run(lambda: self._remember(self._known().updated(seen.identity)))
         self._resume()
+
+    async def _follow(self, other: ClusterIdentity) -> None:
+        if other != self._known():
+            await self._remember(other)
+            self._log.info(
+                "Following the new cluster of datacenter={name}, since no copy here is lost by it", name=self.datacenter
+            )
 
     def follow_servers(self, alive: Collection[str]) -> None:
         """

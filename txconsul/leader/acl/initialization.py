@@ -35,6 +35,8 @@ from txconsul.state.store import Store
 
 #: Seconds before a failed write is repeated.
 RETRY_SECONDS = 5.0
+#: Of the token that is made from C{acl.tokens.initial_management}.
+INITIAL_DESCRIPTION = "Initial Management Token"
 
 
 class ACLInitialization(Service):
@@ -127,7 +129,7 @@ class ACLInitialization(Service):
             ACLToken(
                 accessor_id=self._new_id(),
                 secret_id=self._initial,
-                description="Initial Management Token",
+                description=INITIAL_DESCRIPTION,
                 policies=(ACLLink(id=MANAGEMENT),),
             )
         )

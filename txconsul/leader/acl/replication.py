@@ -28,6 +28,7 @@ from txconsul.endpoints.acl.changes import list_changes
 from txconsul.errors import TxconsulError, UnknownMethod
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.leader.acl.initialization import INITIAL_DESCRIPTION
 from txconsul.leader.replication import (
     Change,
     ReplicationPaused,
@@ -37,7 +38,7 @@ from txconsul.leader.replication import (
     call_datacenter,
 )
 from txconsul.records.acl import objects as acl
-from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
+from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.requests import (
     HIDDEN,
     ACLChanges,
@@ -216,6 +217,17 @@ class _ReplicatedACLs(Generic[Item]):
     def label(self, record: Item) -> str:
         """The name, or the accessor ID of a token."""
         return record.accessor_id if isinstance(record, acl.ACLToken) else record.name
+
+    def is_automatic(self, record: Item) -> bool:
+        """Return whether an item is a built-in policy, or one of the first tokens as a new cluster makes it."""
+        if not isinstance(record, acl.ACLToken):
+            return isinstance(record, acl.ACLPolicy) and record.id in BUILTIN_POLICIES
+        if record.roles or record.service_identities or record.node_identities or record.templated_policies:
+            return False
+        policies = [link.id for link in record.policies or ()]
+        if record.accessor_id == ANONYMOUS:
+            return not policies
+        return record.description == INITIAL_DESCRIPTION and policies == [MANAGEMENT]
 
     def present(self) -> list[Item]:
         """The items of this datacenter."""

@@ -133,11 +133,20 @@ class KeyReplicator(Replication):
         if self._behind_since is None:
             self._behind_since = self._server.clock.seconds()
 
-    async def pending_deletions(self) -> PendingDeletions:
+    async def _compare(self) -> tuple[list[bytes], list[DirEntry]]:
+        """Return the L{differences} to the source's present keys."""
         server, settings = self._server, self._settings
         request = KeyRequest(datacenter=self.datacenter, key=settings.prefix.encode())
         response = await call_datacenter(server, list_entries, request, settings.token)
-        gone, _ = await server.slices.run(differences(server.store, settings, [*response.value]))
+        return await server.slices.run(differences(server.store, settings, [*response.value]))
+
+    async def would_lose_data(self) -> bool:
+        gone, changed = await self._compare()
+        return bool(gone) or await self._server.slices.run(_has_any(self._server.store, changed))
+
+    async def pending_deletions(self) -> PendingDeletions:
+        server, settings = self._server, self._settings
+        gone, _ = await self._compare()
         stored = len(await server.slices.run(_copies_without(server.store, settings, set())))
         names = tuple([key.decode(errors="replace") for key in gone[:NAMES_MAX]])
         return PendingDeletions(subject=self.subject, stored=stored, deleted=len(gone), names=names)
@@ -285,6 +294,15 @@ def _copies_without(store: Store, settings: KeyCopy, names: set[bytes]) -> Steps
         keys += [ours.key for ours in batch if ours.key not in names and not ours.key.startswith(excluded)]
         yield
     return keys
+
+
+def _has_any(store: Store, entries: list[DirEntry]) -> Steps[bool]:
+    """Return whether this datacenter has the key of one of these entries."""
+    for batch in long_reads.in_steps(entries):
+        if any(store.tables.kv.get(entry.key) is not None for entry in batch):
+            return True
+        yield
+    return False
 
 
 def _is_same(ours: DirEntry, theirs: DirEntry) -> bool:

@@ -72,6 +72,10 @@ class ReplicatedConfigEntries:
         """Its kind and name."""
         return f"{record.KIND}/{record.entry_name}"
 
+    def is_automatic(self, record: ConfigEntry) -> bool:
+        """Return False: users write all entries."""
+        return False
+
     def present(self) -> list[ConfigEntry]:
         """This datacenter's entries of the replicated kinds."""
         return [entry for entry in self._server.store.tables.config_entries.rows.values() if entry.KIND in _KINDS]

@@ -41,6 +41,10 @@ class FederationStates:
         """The datacenter's name."""
         return record.datacenter
 
+    def is_automatic(self, record: FederationState) -> bool:
+        """Return True: each datacenter writes its own state, and does so again if it is missing."""
+        return True
+
     def present(self) -> list[FederationState]:
         """The federation states that are stored in this datacenter."""
         return [*self._server.store.tables.federation_states.rows.values()]
