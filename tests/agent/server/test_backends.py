@@ -38,12 +38,12 @@ class DirectoryTestCase(SynchronousTestCase):
         self.path = Path(self.mktemp())
         self.plugins = [Plugin("one"), Plugin("two")]
 
-    def open(self, name: str | None, worker: Worker | None = None) -> OpenBackend:
-        """Open the stores like a new process, without closing the earlier ones. None is a client agent."""
+    def open(self, name: str, worker: Worker | None = None) -> OpenBackend:
+        """Open the stores like a new process, without closing the earlier ones."""
         directory = DataDirectory(self.path)
         directory.open()
         try:
-            backend = None if name is None else find_backend(name, {}, self.plugins)
+            backend = find_backend(name, {}, self.plugins)
             stores = OpenBackend(directory, backend, Clock(), lambda _: worker or Inline())
         finally:
             directory.close()
@@ -127,13 +127,6 @@ class OtherBackendTests(DirectoryTestCase):
         StableStore(str(self.path / "raft/vote")).store(1, "")
         for name in ("default", "one"):
             self.assert_refused(name, "several Raft backends: default, one")
-
-    def test_clientAgent(self) -> None:
-        """It claims no directory, and accepts that of a former server."""
-        self.open(None)
-        self.write("one")
-        self.open(None)
-        self.assert_intact("one")
 
 
 class LostDataTests(DirectoryTestCase):

@@ -108,13 +108,12 @@ class OpenBackend:
     def __init__(
         self,
         directory: DataDirectory,
-        backend: Backend | None,
+        backend: Backend,
         reactor: IReactorTime,
         new_worker: Callable[[str], Worker],
     ) -> None:
         """
         @param directory: it is open.
-        @param backend: None for a client agent. It never writes a log, so it accepts the data of any backend.
         @param new_worker: see L{StoreContext}.
         @raise DirectoryRefused: the directory has data of another backend, or the backend has lost its data.
         @raise Corrupt: a file is damaged; the text names it.
@@ -123,13 +122,9 @@ class OpenBackend:
         self._create_worker = new_worker
         self._workers: list[Worker] = []
         self._directory = directory
-        self._is_server = backend is not None
         self._repairs = PostponedRepairs()
         self._last_entry: Callable[[str], str] = lambda id: ""
-        if backend is None:
-            backend = find_backend(BUILT_IN, {})
-        else:
-            refuse_other_backend(directory, BUILT_IN if backend.is_built_in else backend.provider.name)
+        refuse_other_backend(directory, BUILT_IN if backend.is_built_in else backend.provider.name)
         provider = backend.provider
         marker = None if backend.is_built_in else MarkerFile(directory, provider.name, self._repairs.add)
         context = StoreContext(
@@ -162,8 +157,7 @@ class OpenBackend:
         @raise DiskFull, DiskFailed: a repair has failed.
         """
         with _naming_errors(self._provider, self._options):
-            if self._is_server:
-                self._check(node_id, stored_id)
+            self._check(node_id, stored_id)
             self._repairs.run()
 
     def _check(self, node_id: str, stored_id: str | None) -> None:

@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.logger import Logger
 
-from txconsul.agent.server.peers_file import INFO_NAME, find_peers_file
+from txconsul.agent.server.peers_file import find_peers_file
 from txconsul.agent.snapshots.archive_verification import Verify, verify_in_child, verify_in_process
 from txconsul.agent.stored.files import CacheDirectory
 from txconsul.errors import Corrupt
@@ -187,7 +187,7 @@ def on_disk(
             _refuse_group_without_id(directory, raft.log, raft.snapshots)
             effective_id = new_id()
         raft.accept(effective_id, stored_id)
-        recovery = find_peers_file(directory.raft)
+        recovery = None if backend is None else find_peers_file(directory.raft)
         if effective_id != stored_id:
             store_node_id(directory.node_id, effective_id)
         history = _open_history(directory, reactor) if kv_events else None
@@ -252,17 +252,12 @@ class _NoBackend:
 
 
 def _open_raft(directory: DataDirectory, backend: Backend | None, reactor: IReactor) -> OpenBackend | _NoBackend:
-    """Open Raft's stores. A client agent loads their code only if a server has left data in its directory."""
-    if backend is None and not _has_raft_data(directory):
+    """Open Raft's stores. A client agent ignores what a server has left in its directory."""
+    if backend is None:
         return _NoBackend(reactor)
     from txconsul.agent.server.backends import OpenBackend
 
     return OpenBackend(directory, backend, reactor, partial(DiskThread, reactor))
-
-
-def _has_raft_data(directory: DataDirectory) -> bool:
-    names = {path.name for path in directory.raft.iterdir()} - {INFO_NAME, directory.snapshots.name}
-    return bool(names) or any(directory.snapshots.iterdir())
 
 
 def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | None:
