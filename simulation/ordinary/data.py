@@ -56,6 +56,43 @@ def delete_raft_folder(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> No
     operator.start(server)
 
 
+def rebuild_on_former_server(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Lose all servers. Delete C{raft/} at one of them, do what its doctor advises, and restore a snapshot."""
+    site = operator.site
+    operator.grow(dc, 3)
+    saved, (server, *others) = operator.save(dc), operator.rng.sample(dc.servers, len(dc.servers))
+    operator.stop(dc, dc.servers, "SIGKILL")
+    for other in others:
+        site.discard(dc, other)
+    shutil.rmtree(server.directory / "raft")
+    server.configuration["bootstrap_expect"] = 1
+    operator.start(server)
+    advice = " ".join(one["Action"] for one in site.insist(dc, "GET", "/v1/txconsul/diagnosis").json()["Findings"])
+    site.require("no_repair_is_needed", "stop this server, delete the file 'protection'" in advice, advice)
+    operator.stop(dc, [server])
+    (server.directory / "protection").unlink()
+    operator.start(server)
+    operator.restore(dc, saved)
+    for other in others:
+        operator.site.send(dc, server, "PUT", f"/v1/agent/force-leave/{other.node_name}?prune")
+
+
+def restore_into_new_federation(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Build two empty datacenters for staging, and restore a snapshot there. The secondary needs no confirmation."""
+    site, saved = operator.site, operator.save(dc.cluster.datacenters[0])
+    staging = operator.new_cluster(dc.cluster.token)
+    primary, secondary = (operator.new_datacenter(staging, one.name) for one in dc.cluster.datacenters)
+    for each in (primary, secondary):
+        operator.start_first_servers(each, 1)
+    site.insist(secondary, "GET", f"/v1/catalog/nodes?dc={primary.name}")
+    site.advance(10.0)
+    site.clusters.remove(staging)  # it has the owners of the snapshot
+    operator.restore(primary, saved)
+    operator.wait_until_well(staging)
+    site.clusters.append(staging)
+    operator.switch_off(staging)
+
+
 def put_back_copy(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Copy the data directories of the stopped servers. Later, go back to these copies."""
     site, release = operator.site, dc.release

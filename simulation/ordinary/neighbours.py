@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from simulation.ordinary.health import wait_for_group
 from simulation.ordinary.operator import OrdinaryOperator
-from simulation.ordinary.servers import replace_at_once, replace_others, restart_all
+from simulation.ordinary.servers import replace_at_once, replace_others, restart_all, restart_in_turn
 from simulation.ordinary.site import OWNER_KEY, OrdinaryDatacenter
 
 #: How long two clusters run beside each other: longer than the pause between gossip's attempts to reconnect.
 NEARBY_SECONDS = 40.0
+#: The longest ordinary restart of all servers.
+RESTART_SECONDS = 50.0
 
 
 def found_neighbour(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
@@ -57,6 +62,44 @@ def move_to_old_addresses(operator: OrdinaryOperator, dc: OrdinaryDatacenter) ->
         wait_for_group(site, new)
     site.advance(NEARBY_SECONDS)
     operator.switch_off(dc.cluster)
+
+
+def cut_off_client_during_move(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Point the DNS name to a new cluster. A client agent of the old one then loses its network for a while."""
+    site, cut = operator.site, operator.add(dc, server=False)
+    with _name_leading_elsewhere(operator, dc):
+        operator.cut_off(cut)
+        site.advance(operator.rng.choice((12.0, 40.0, 100.0)))
+        operator.reconnect()
+    operator.retire(dc, cut)
+
+
+def restart_servers_during_move(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Restart all servers, while the DNS name that only the client agents use leads to a new cluster."""
+    with _name_leading_elsewhere(operator, dc):
+        operator.stop(dc, dc.servers, operator.rng.choice(("SIGTERM", "SIGKILL")))
+        operator.site.advance(operator.rng.uniform(15.0, RESTART_SECONDS))
+        for server in dc.servers:
+            server.configuration["retry_join"] = []
+        operator.start_all(dc.servers)
+    for server in dc.servers:
+        server.configuration["retry_join"] = [dc.dns_name]
+    restart_in_turn(operator, dc)
+
+
+@contextmanager
+def _name_leading_elsewhere(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> Iterator[None]:
+    """Let the DNS name of a datacenter lead to a new cluster, until the datacenter works again."""
+    new = operator.new_datacenter(operator.new_cluster(dc.cluster.token), dc.name)
+    operator.found(new, 1)
+    operator.wait_until_well(dc.cluster)
+    operator.trace(f"{dc.dns_name} leads to {new}")
+    operator.point_name(dc.dns_name, new)
+    yield
+    operator.wait_until_well(dc.cluster)
+    operator.site.advance(NEARBY_SECONDS)
+    operator.point_name(dc.dns_name, dc)
+    operator.switch_off(new.cluster)
 
 
 def return_beside_neighbour(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:

@@ -217,6 +217,16 @@ class OrdinaryOperator:
                 machine.stop().addErrback(self.site.failed)
         self.site.wait(lambda: ", ".join(f"{one} still runs" for one in machines if one.is_up))
 
+    def cut_off(self, machine: OrdinaryMachine) -> None:
+        """Take a machine off the network, until L{reconnect}."""
+        self.trace(f"{machine} loses its network")
+        self.site.cut_off(machine)
+
+    def reconnect(self) -> None:
+        """Give all machines their network back."""
+        self.trace("the network is back")
+        self.site.memory.mend()
+
     def retire(self, dc: OrdinaryDatacenter, machine: OrdinaryMachine, how: str = "leave") -> None:
         """
         Take a machine out of its datacenter for good.

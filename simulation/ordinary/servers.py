@@ -103,6 +103,17 @@ def rebuild_or_rename(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> Non
     operator.start(machine)
 
 
+def start_client_from_image(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Start a client agent from the image of a machine that has run a server, with only its folder C{raft/} left."""
+    server = operator.rng.choice(dc.servers)
+    client = operator.install(dc, server=False)
+    shutil.copytree(server.directory / "raft", client.directory / "raft")
+    shutil.copy(server.directory / "format", client.directory)
+    operator.start(client)
+    operator.wait_until_well(dc.cluster)
+    operator.retire(dc, client)
+
+
 # ---- restarts ----
 
 
@@ -152,6 +163,37 @@ def restart_at_other_addresses(operator: OrdinaryOperator, dc: OrdinaryDatacente
         server.address = address
     operator.pause()
     operator.start_all(servers)
+
+
+def recreate_container(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Let a server return at once with its data, but under a new name and at a new address. Then restart another."""
+    site = operator.site
+    operator.grow(dc, 3)
+    server, other = operator.rng.sample(dc.servers, 2)
+    former_name = server.node_name
+    operator.stop(dc, [server])
+    server.configuration["node_name"], server.address = f"{server.name}-{server.runs}", site.new_address()
+    operator.start(server)
+    site.advance(30.0)
+    operator.wait_until_well(dc.cluster)
+    site.insist(dc, "PUT", f"/v1/agent/force-leave/{former_name}")
+    operator.stop(dc, [other])
+    operator.wait_until_well(dc.cluster)
+    operator.start(other)
+
+
+def move_peers_of_cut_off_server(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Cut off a server, and restart the others at new addresses. It finds them by their DNS name afterwards."""
+    operator.grow(dc, 3)
+    cut, *others = operator.rng.sample(dc.servers, len(dc.servers))
+    operator.cut_off(cut)
+    operator.site.advance(40.0)
+    for server in others:
+        operator.stop(dc, [server])
+        server.address = operator.site.new_address()
+        operator.start(server)
+        operator.site.advance(20.0)
+    operator.reconnect()
 
 
 def transfer_leadership(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:

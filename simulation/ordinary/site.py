@@ -145,6 +145,10 @@ class OrdinarySite:
         self.wire.release(machine.address)
         shutil.rmtree(machine.directory, ignore_errors=True)
 
+    def cut_off(self, machine: OrdinaryMachine) -> None:
+        """Drop the packets between a machine and all other present ones."""
+        self.memory.part([machine.name], [one.name for one in self._machines if one is not machine])
+
     def kill_all(self) -> None:
         """End all processes, which closes their files."""
         for machine in self._machines:
@@ -183,6 +187,10 @@ class OrdinarySite:
         for server in () if isinstance(group, str) else group.json()["Servers"] or ():
             text = f"{machine} of {dc} has {foreign.get(server['ID'])} in its Raft group"
             self.require("clusters_stay_apart", server["ID"] not in foreign, text)
+        members = await self.request(dc, machine, "GET", "/v1/agent/members")
+        for member in () if isinstance(members, str) else members.json():
+            text = f"{machine} of {dc} has {foreign.get(member['Tags']['id'])} in its LAN pool"
+            self.require("clusters_stay_apart", member["Tags"]["id"] not in foreign, text)
         owner = await self.request(dc, machine, "GET", f"{OWNER_KEY}?raw&stale")
         if not isinstance(owner, str):
             text = f"{machine} of {dc} serves the data of {owner.text}"

@@ -12,7 +12,6 @@ from simulation.ordinary.world import OrdinaryWorld
 from simulation.seeds import simulate
 from tests import failed_seeds, long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
-from txconsul.agent.joining.server_search import ServerSearch
 from txconsul.agent.server.raft_data.checks import RaftData
 from txconsul.agent.server.separate_clusters import SeparateClusters
 from txconsul.consensus.backlog import CommitBacklog
@@ -20,7 +19,8 @@ from txconsul.errors import Corrupt
 from txconsul.load import Load
 from txconsul.raft.slow_disk import DiskAction, DiskWatch
 from txconsul.rpc import suspicion
-from txconsul.serf import swim_delegate
+from txconsul.serf import rejoining
+from txconsul.serf.rejoining import OwnCluster
 from txconsul.storage import disk_thread
 
 SINGLE, THREE = OrdinarySetup("open", (1,)), OrdinarySetup("open", (3,))
@@ -43,12 +43,20 @@ SAMPLE = {
         "practise_restore take_over_neighbour found_neighbour move_to_new_cluster move_to_old_addresses"
         " return_beside_neighbour",
     ),
+    "moving": (
+        SINGLE,
+        "cut_off_client_during_move restart_servers_during_move start_client_from_image recreate_container"
+        " move_peers_of_cut_off_server rebuild_on_former_server",
+    ),
     "slow": (
         THREE,
         "slow_disks slow_links slow_client_link give_up_during_restart restart_application stay_idle"
         " hand_over_on_slow_disks",
     ),
-    "federated": (FEDERATED, "slow_wan accept_empty_primary replace_secondary promote_secondary"),
+    "federated": (
+        FEDERATED,
+        "restore_into_new_federation slow_wan accept_empty_primary replace_secondary promote_secondary",
+    ),
     "secured": (SECURED, "replace_one_by_one rotate_secrets restore_on_new_servers restart_all"),
 }
 
@@ -86,6 +94,11 @@ class OrdinaryTests(SynchronousTestCase):
     def test_neighbours(self):
         """Other clusters come and go."""
         self.assertPasses("neighbours", "clusters_stay_apart")
+
+    @slow
+    def test_moving(self):
+        """Names and addresses lead elsewhere, while agents are cut off or restart."""
+        self.assertPasses("moving", "clusters_stay_apart")
 
     @slow
     def test_slow(self):
@@ -166,16 +179,15 @@ class MistakeTests(PlantedErrorCase):
 
     def test_lastServerJoinsNewCluster(self):
         """Servers that join whatever their DNS name leads to, and leaders that add them."""
-        search = ServerSearch._search
-
-        def search_everywhere(searching):
-            searching._has_cluster = lambda: False
-            search(searching)
-
-        self.patch(ServerSearch, "_search", search_everywhere)
-        self.patch(swim_delegate, "other_cluster", lambda own, theirs: "")
+        self.patch(OwnCluster, "refusal", lambda *arguments: "")
         self.patch(SeparateClusters, "may_add", lambda clusters, server: True)
         self.assertFinds("clusters_stay_apart", THREE, "move_to_new_cluster")
+
+    def test_clientFollowsAtOnce(self):
+        """Client agents that follow another cluster as soon as they have lost their servers."""
+        self.patch(rejoining, "FOLLOW_SECONDS", 0.0)
+        for step in ("cut_off_client_during_move", "restart_servers_during_move"):
+            self.assertFinds("clusters_stay_apart", SINGLE, step)
 
     def test_lateReplyIsFailure(self):
         """Agents that give up a datacenter as soon as they suspect its servers."""
