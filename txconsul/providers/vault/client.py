@@ -7,7 +7,6 @@ Source: Vault's documentation of its HTTP API.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TypeVar
@@ -18,6 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 
 from txconsul.errors import InvalidRequest, PeerMisbehaved
+from txconsul.language.credentials import hide_credentials
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
 from txconsul.net.http.client import HTTPClient
 from txconsul.net.http.http1 import Response
@@ -81,6 +81,8 @@ class VaultClient:
         self._paused_until = float("-inf")
         #: Unused connections, each with the time of its last use; None while none are kept.
         self._idle: list[tuple[HTTPClient, float]] | None = None
+        #: Counts the failures after which no earlier connection is used again.
+        self._failures = 0
 
     @property
     def keeps_connections(self) -> bool:
@@ -130,7 +132,8 @@ class VaultClient:
             self._paused_until = self._clock.seconds() + PAUSE_SECONDS
             raise CAUnavailable(f"{self._label} did not respond within {seconds:g} s") from None
         except (CannotDial, PeerMisbehaved, ValueError) as error:
-            raise CAUnavailable(f"cannot reach {self._label}: {error}") from None
+            reason = hide_credentials(str(error), (token, *secrets))
+            raise CAUnavailable(f"cannot reach {self._label}: {reason}") from None
         if response.body_size > RESPONSE_BYTES_MAX:
             raise InvalidRequest(f"the response of {self._label} has more than {RESPONSE_BYTES_MAX} bytes")
         if 200 <= response.status <= 299:
@@ -143,6 +146,7 @@ class VaultClient:
         raise VaultRefused(f"{self._label} refused {method} {path}: {message}", response.status)
 
     async def _send(self, method: str, path: str, headers: Mapping[str, str], body: bytes) -> Response:
+        failures = self._failures
         connection = self._take_idle() or await self._new_connection()
         url = f"{self._settings.address}/v1/{quote(path)}"
         try:
@@ -151,12 +155,24 @@ class VaultClient:
             )
         except BaseException:
             connection.close()
+            self._leave_node()
             raise
-        if self._idle is None:
+        if response.status >= 500:
+            self._leave_node()
+        if self._idle is None or failures != self._failures:
             connection.close()
         else:
             self._idle.append((connection, self._clock.seconds()))
         return response
+
+    def _leave_node(self) -> None:
+        """
+        Use none of the present connections again. Behind a balancer or a DNS name, they stay with a node that is sealed
+        or hangs, while a new one reaches the node that has taken over.
+        """
+        self._failures += 1
+        while self._idle:
+            self._idle.pop()[0].close()
 
     def _take_idle(self) -> HTTPClient | None:
         oldest = self._clock.seconds() - IDLE_SECONDS_MAX
@@ -201,6 +217,5 @@ def _message(response: Response, secrets: Iterable[str]) -> str:
         message = "; ".join(decode(_Errors, response.body, "").errors)
     except InvalidRequest:
         message = ""
-    for secret in filter(None, secrets):
-        message = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", "[hidden]", message)
+    message = hide_credentials(message, secrets)
     return f"{' '.join(message.split())[:_MESSAGE_CHARACTERS_MAX]} (status {response.status})".strip()

@@ -6,6 +6,7 @@ Source: Vault's documentation of tokens and auth methods.
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 import stat
@@ -153,7 +154,7 @@ def _read_credential(name: str, path: str, directories: Sequence[str] = ()) -> s
             data = file.read(CREDENTIAL_BYTES_MAX + 1)
     except OSError as error:
         raise InvalidRequest(f"cannot read the {name} for Vault: {path}: {error.strerror}") from None
-    value = data.decode("latin-1").strip()
+    value = data.removeprefix(codecs.BOM_UTF8).decode("latin-1").strip()
     if len(data) > CREDENTIAL_BYTES_MAX or not (_JWT if name == "jwt" else _ONE_WORD).fullmatch(value):
         raise InvalidRequest(f"cannot read the {name} for Vault: {path} contains something else")
     if real.name == "management.token" or _INVITATION.search(value):
