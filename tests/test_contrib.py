@@ -32,6 +32,16 @@ def documents(name: str) -> list[Any]:
     return list(yaml.safe_load_all((CONTRIB / name).read_text()))
 
 
+class LoginTests(SynchronousTestCase):
+    """C{kubernetes-login.yaml}."""
+
+    def test_namespace(self) -> None:
+        """The account, its token and its binding name the same namespace, whichever one kubectl uses."""
+        account, secret, _, binding = documents("kubernetes-login.yaml")
+        places = (account["metadata"], secret["metadata"], *binding["subjects"])
+        self.assertEqual([place.get("namespace") for place in places], ["default"] * 3)
+
+
 def pod_command(name: str) -> tuple[list[str], str, str]:
     """The command of a pod, and the paths at which it has the invitation and its volume."""
     pod = documents("kubernetes.yaml")[-1]["spec"]["template"]["spec"]

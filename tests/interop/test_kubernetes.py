@@ -157,8 +157,6 @@ class KubernetesTests(DiscoveryTestCase):
     def test_login(self) -> None:
         """A service account's token is exchanged for a token of ours. The method has the rights that it needs."""
         for described in objects("kubernetes-login.yaml"):
-            for subject in described.get("subjects", ()):
-                subject["namespace"] = NAMESPACE
             self.create(described)
         reviewer = self.token_of("txconsul-login")
         config = {"Host": self.url, "CACert": self.authority.read_text(), "ServiceAccountJWT": reviewer}
@@ -176,7 +174,8 @@ class KubernetesTests(DiscoveryTestCase):
 
 
 def objects(name: str) -> list[dict[str, Any]]:
-    """The objects of a file in C{contrib/}."""
+    """The objects of a file in C{contrib/}, moved to L{NAMESPACE} as its comment says."""
     import yaml
 
-    return list(yaml.safe_load_all((ROOT / "contrib" / name).read_text()))
+    text = (ROOT / "contrib" / name).read_text()
+    return list(yaml.safe_load_all(text.replace("namespace: default", f"namespace: {NAMESPACE}")))

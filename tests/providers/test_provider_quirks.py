@@ -144,6 +144,42 @@ class HTTPTests(QuirkTestCase):
         self.assertNotIn("s3cret", self.refused(self.key_set, "invalid proxy address"))
 
 
+class KubernetesTests(QuirkTestCase):
+    """The API server refuses requests."""
+
+    REVIEWS, ACCOUNT = "/apis/authentication.k8s.io/v1/tokenreviews", "/api/v1/namespaces/staff/serviceaccounts/ada"
+
+    def test_busy(self):
+        """Each request of a login is repeated after the time that the server names."""
+        for path in (self.REVIEWS, self.ACCOUNT):
+            self.switch(responses={path: (429, b"later", "Retry-After: 4")})
+            start = self.cluster.clock.now
+            self.cluster.clock.callLater(5, self.provider.reset)
+            self.assertEqual((self.kubernetes(), round(self.cluster.clock.now - start)), ("ada", 8))
+
+    def test_repeats(self):
+        """A request is repeated only if a busy server asks for that, and only ten times and within 30 seconds."""
+        for status, header, requests in (
+            (429, "Retry-After: 0", 11),
+            (429, "Retry-After: 12", 3),
+            (503, "Retry-After: 20", 2),
+            (429, "Retry-After: 31", 1),
+            (429, "Retry-After: -1", 1),
+            (429, "Other: 1", 1),
+            (403, "Retry-After: 1", 1),
+        ):
+            self.switch(responses={self.REVIEWS: (status, b"later", header)}, paths=[])
+            self.refused(self.kubernetes, f"{status} X: later")
+            self.assertEqual(len(self.provider.paths), requests, (status, header))
+
+    def test_quotedTokens(self):
+        """A server's error that quotes the tokens is passed on without them."""
+        text = f"bad {REVIEWER_TOKEN} {POD_TOKEN}"
+        for response in ((400, text.encode()), (400, {"message": text}), (201, {"status": {"error": text}})):
+            self.switch(responses={self.REVIEWS: response})
+            self.refused(self.kubernetes, "bad [hidden] [hidden]")
+
+
 class TokenTests(QuirkTestCase):
     def test_whitespace(self):
         """Whitespace around a bearer token, or within it, is ignored."""

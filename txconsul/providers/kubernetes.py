@@ -12,14 +12,17 @@ from http import HTTPStatus
 from urllib.parse import quote as escaped
 
 import msgspec
+from twisted.internet.task import deferLater
 from zope.interface import implementer
 
 from txconsul.codec import json
 from txconsul.errors import InvalidRequest, ProviderFailed, invalid_as
 from txconsul.interfaces import IAuthMethod
+from txconsul.language.credentials import hide_credentials
 from txconsul.net.http.http1 import Response
+from txconsul.net.http.retry_after import pause_before_repeat
 from txconsul.providers.auth_context import AuthMethodContext
-from txconsul.providers.fetcher import ErrorResponse, Fetcher
+from txconsul.providers.fetcher import TIMEOUT, ErrorResponse, Fetcher
 from txconsul.providers.jwt_keys import without_whitespace
 from txconsul.records.base import Record
 from txconsul.records.weak_decode import read_config
@@ -65,6 +68,8 @@ class KubernetesMethod:
             self._fetcher = Fetcher(context.network, config.ca_cert, context.environment)
         self._host = (config.host if "://" in config.host else f"https://{config.host}").rstrip("/")
         self._headers = {"Authorization": f"Bearer {own_token}"}
+        self._own_token = own_token
+        self._clock = context.network.clock
 
     async def check(self) -> None:
         """The cluster is not contacted before the first login."""
@@ -73,13 +78,21 @@ class KubernetesMethod:
         """
         Validate a token, and return its service account.
 
-        @raise InvalidRequest: the token is invalid.
+        @raise InvalidRequest: the token is invalid. The text has no token, even if a server's error quotes one.
         """
         token = without_whitespace(token)
         if not _is_jwt(token):
             raise InvalidRequest("failed to parse and validate JWT: not a JWT")
+        try:
+            return await self._review(token, self._clock.seconds() + TIMEOUT)
+        except InvalidRequest as error:
+            kind = ProviderFailed if isinstance(error, ProviderFailed) else InvalidRequest
+            raise kind(hide_credentials(str(error), (self._own_token, token))) from None
+
+    async def _review(self, token: str, end: float) -> dict[str, str]:
+        """Ask the API server for the service account of a token. @param end: when no request is repeated any more."""
         review = {"kind": "TokenReview", "apiVersion": "authentication.k8s.io/v1", "spec": {"token": token}}
-        response = await self._request("/apis/authentication.k8s.io/v1/tokenreviews", "POST", json.encode(review))
+        response = await self._request("/apis/authentication.k8s.io/v1/tokenreviews", end, "POST", json.encode(review))
         status = _part(response, "status")
         if status.get("error"):
             raise InvalidRequest(f"lookup failed: {status['error']}")
@@ -92,25 +105,32 @@ class KubernetesMethod:
         if parts[:2] != ["system", "serviceaccount"]:
             raise InvalidRequest("lookup failed: username returned is not a service account")
         namespace, name = parts[2:]
-        service = await self._service_name(namespace, name)
+        service = await self._service_name(namespace, name, end)
         return dict(zip(self.variables, (namespace, service, str(user.get("uid", ""))), strict=True))
 
-    async def _service_name(self, namespace: str, name: str) -> str:
+    async def _service_name(self, namespace: str, name: str, end: float) -> str:
         path = f"/api/v1/namespaces/{escaped(namespace, '')}/serviceaccounts/{escaped(name, '')}"
         with invalid_as("annotation lookup failed"):
-            account = await self._request(path)
+            account = await self._request(path, end)
         return str(_part(_part(account, "metadata"), "annotations").get(_SERVICE_NAME, name))
 
-    async def _request(self, path: str, method: str = "GET", body: bytes = b"") -> object:
+    async def _request(self, path: str, end: float, method: str = "GET", body: bytes = b"") -> object:
         """
-        Send a request to the API server.
+        Send a request to the API server, and repeat it until C{end} while a busy server asks for that.
 
         @raise InvalidRequest: it failed; the text has the API server's explanation.
         """
-        try:
-            return await self._fetcher.document(f"{self._host}{path}", method=method, headers=self._headers, body=body)
-        except ErrorResponse as error:
-            raise ProviderFailed(_explanation(error.response) or str(error)) from None
+        url, repeats = f"{self._host}{path}", 0
+        while True:
+            try:
+                return await self._fetcher.document(url, method=method, headers=self._headers, body=body)
+            except ErrorResponse as error:
+                response, left = error.response, end - self._clock.seconds()
+                pause = pause_before_repeat(response.status, response.headers.get("retry-after", ""), repeats, left)
+                if pause is None:
+                    raise ProviderFailed(_explanation(response) or str(error)) from None
+            await deferLater(self._clock, pause)
+            repeats += 1
 
 
 def _explanation(response: Response) -> str:
