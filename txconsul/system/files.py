@@ -85,3 +85,15 @@ def unnamed_file() -> IO[bytes]:
     import tempfile
 
     return tempfile.TemporaryFile()
+
+
+@contextmanager
+def path_with_content(content: bytes) -> Iterator[str]:
+    """Provide a path for a library that reads only files. On Linux, nothing is left even if the process is killed."""
+    import tempfile
+
+    has_descriptors = sys.platform == "linux" and os.path.isdir("/proc/self/fd")
+    with unnamed_file() if has_descriptors else tempfile.NamedTemporaryFile(prefix="txconsul-") as file:
+        file.write(content)
+        file.flush()
+        yield f"/proc/self/fd/{file.fileno()}" if has_descriptors else file.name
