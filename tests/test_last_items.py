@@ -40,7 +40,9 @@ class LastItemsTests(SynchronousTestCase):
     def test_logFiles(self):
         def keep(numbers, limit):
             folder, paths = self.files(f"audit-{number}.json" for number in numbers)
-            LogFile(str(folder / "audit.json"), archives=limit).close()
+            file = LogFile(str(folder / "audit.json"), archives=limit)
+            file.open()
+            file.close()
             return [number for number in numbers if paths[number].exists()]
 
         self.assertKeepsLast(keep)

@@ -127,7 +127,7 @@ class RotationTests(SynchronousTestCase):
     def test_unwritable(self) -> None:
         """If the log file cannot be written, the error contains its name and the reason."""
         path = Path(self.mktemp())
-        error = self.assertRaises(CannotLog, LogFile, str(path / "log"))
+        error = self.assertRaises(CannotLog, LogFile(str(path / "log")).write, "a\n")
         self.assertEqual(str(error), f"log_file {path / 'log'}: No such file or directory")
 
     def test_goesOn(self) -> None:
@@ -187,7 +187,9 @@ class RotationTests(SynchronousTestCase):
     def test_mode(self) -> None:
         """The permissions, whatever the umask is."""
         path = Path(self.mktemp())
-        LogFile(str(path), mode=0o622).close()
+        file = LogFile(str(path), mode=0o622)
+        file.open()
+        file.close()
         self.assertEqual(path.stat().st_mode & 0o777, 0o622)
 
 
@@ -208,6 +210,15 @@ class NotifyTests(SynchronousTestCase):
                 listener.settimeout(DEADLINE_SECONDS)
                 self.assertTrue(notify("READY=1", {"NOTIFY_SOCKET": address}))
                 self.assertEqual(listener.recv(100), b"READY=1")
+
+    def test_supervisorHangs(self) -> None:
+        """No call waits for a supervisor that does not read. It gets all notifications later, in their order."""
+        path, states = self.mktemp(), [f"STATUS={number}" for number in range(1000)]
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+            listener.bind(path)
+            listener.settimeout(DEADLINE_SECONDS)
+            self.assertTrue(all(notify(state, {"NOTIFY_SOCKET": path}) for state in states))
+            self.assertEqual([listener.recv(100).decode() for _ in states], states)
 
 
 class PidFileTests(SynchronousTestCase):

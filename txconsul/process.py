@@ -22,6 +22,7 @@ from twisted.logger import Logger
 from txconsul.children import set_child_file_limit
 from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IReactor
+from txconsul.net.unix_sender import UnixSender
 from txconsul.system.processes import best_file_limit, file_limit, set_file_limit
 from txconsul.system.signals import exit_within, raise_held_signals
 
@@ -31,6 +32,8 @@ T = TypeVar("T")
 EXIT_SECONDS = 30
 
 _log = Logger("txconsul.agent")
+#: By the address of C{NOTIFY_SOCKET}. One sender keeps the notifications in their order.
+_supervisors: dict[str, UnixSender] = {}
 
 
 class CannotStart(TxconsulError):
@@ -56,19 +59,15 @@ def notify(state: str, environment: Mapping[str, str] = os.environ) -> bool:
     Notify systemd of the state of this process, if systemd has started it.
 
     @param state: such as C{READY=1} (sd_notify(3)).
-    @return: whether the notification was sent.
+    @return: whether the notification was sent, or waits in a thread until systemd reads.
     """
     address = environment.get("NOTIFY_SOCKET")
     if not address:
         return False
-    if address.startswith("@"):
-        address = "\0" + address[1:]
-    try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as link:
-            link.sendto(state.encode(), address)
-    except OSError:
-        return False
-    return True
+    supervisor = _supervisors.get(address)
+    if supervisor is None or not supervisor.is_connected:
+        supervisor = _supervisors[address] = UnixSender([address], [socket.SOCK_DGRAM])
+    return supervisor.send(state.encode()) and supervisor.is_connected
 
 
 def monotonic(reactor: IReactorTime) -> None:

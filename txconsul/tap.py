@@ -34,6 +34,7 @@ from txconsul.agent.lifecycle.startup import assemble, default_data_dir, explain
 from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.logs.formatting import LEVELS, BackgroundLines, filter_by_level, json_line, text_line
 from txconsul.agent.logs.thread import Out
+from txconsul.agent.logs.watch import LogDestination
 from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.configuration.sections.agent import LogSection
@@ -264,7 +265,7 @@ class _AgentProcess(MultiService):
         """
         Make the agent, and start it.
 
-        @raise SystemExit: under C{twist}, the data directory or the log file cannot be used.
+        @raise SystemExit: under C{twist}, the data directory cannot be used.
         """
         process_status(self._reactor).starting()
         has_moved = self._directory != os.getcwd() and os.access(self._directory, os.X_OK, effective_ids=True)
@@ -280,14 +281,18 @@ class _AgentProcess(MultiService):
 
     def _add_agent(self) -> None:
         configuration, reactor = self._options.configuration, self._reactor
+        logs: dict[str, LogDestination] = {"the log of twist": self._logs[0].thread} if self._logs else {}
         file = log_file(configuration)
         if file is not None:  # in addition to the log of twist's own options
-            globalLogPublisher.addObserver(filter_by_level(self.open_log(file), configuration.log.level))
+            to_file = self.open_log(file)
+            globalLogPublisher.addObserver(filter_by_level(to_file, configuration.log.level))
+            logs["log_file"] = to_file.thread
         to_syslog = syslog(configuration)
         if to_syslog is not None:
             globalLogPublisher.addObserver(filter_by_level(to_syslog, configuration.log.level))
+            logs["syslog"] = to_syslog
         started = process_status(reactor).started
-        agent = assemble(configuration, reactor, self._fail, self._options.reread, listening=started)
+        agent = assemble(configuration, reactor, self._fail, self._options.reread, listening=started, logs=logs)
         agent.setServiceParent(self)
         # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
         reactor.callWhenRunning(

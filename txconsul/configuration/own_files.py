@@ -60,7 +60,8 @@ def is_own_file(path: str, values: Mapping[str, object]) -> bool:
         return True
     if pid_file and path == os.path.realpath(pid_file):
         return True
-    if not log_file:
+    log_stem = os.path.splitext(os.path.basename(log_path(log_file)))[0]
+    if not log_file or not name.startswith(log_stem):  # the names come first, since the disk of the log may hang
         return False
     stem, extension = os.path.splitext(os.path.realpath(log_path(log_file)))
     rotated = re.escape(stem) + r"-\d{19}" + re.escape(extension or ".log")

@@ -71,7 +71,7 @@ KINDS = {
     "backup": JobKind(
         BACKUPS,
         "Scheduled snapshot",
-        "Check that the destination in snapshot_agent exists, has space, and that the leader may write to it.",
+        "Check that the destination in snapshot_agent exists, responds, has space, and may be written by the leader.",
         time_limit=1800,
         failures_max=3,
     ),
@@ -204,7 +204,10 @@ KINDS = {
     "stored_data": JobKind(AGENT, "Storing data for a restart without servers", _DISK, time_limit=30),
     "raft_progress": JobKind(AGENT, "Writing raft-progress", _DISK),
     "server_metadata": JobKind(AGENT, "Writing server_metadata.json", _DISK),
-    "audit_log": JobKind(AGENT, "Writing the audit log", "Check the space and the permissions of the audit sink."),
+    "audit_log": JobKind(
+        AGENT, "Writing the audit log", "Check that the audit sink responds, has space, and may be written."
+    ),
+    "log": JobKind(AGENT, "Writing the log", "Check that this destination exists, responds, and has space."),
     "metric_sink": JobKind(AGENT, "Sending metrics", "Check the sink's address in telemetry, and that it runs."),
     "reload": JobKind(AGENT, "Reload of the configuration", "Correct the files (txconsul validate), and reload."),
     "watch": JobKind(

@@ -57,6 +57,7 @@ class UnixSender:
         self._backlog: deque[bytes] = deque()
         self._backlog_bytes = 0
         self._sent_of_first = 0
+        self._progress_at = 0.0
         self._thread: Thread | None = None
         self._closed = False
         self._must_poll = False
@@ -69,6 +70,17 @@ class UnixSender:
         """Whether the receiver runs, as far as is known."""
         return self._socket is not None
 
+    @property
+    def stalled_seconds(self) -> float:
+        """Return how long a connected receiver has taken none of the waiting messages."""
+        return self._seconds() - self._progress_at if self._backlog and self._thread is not None else 0.0
+
+    def connect_if_due(self) -> None:
+        """Connect if there is no receiver, and the last attempt was at least L{RETRY_SECONDS} ago."""
+        with self._lock:
+            if self._socket is None and not self._closed and self._seconds() >= self._retry_at:
+                self._connect()
+
     def send(self, message: bytes) -> bool:
         """
         Send a message, now or later.
@@ -78,8 +90,7 @@ class UnixSender:
         with self._lock:
             if self._closed:
                 return False
-            if self._socket is None and self._seconds() >= self._retry_at:
-                self._connect()
+            self.connect_if_due()
             if self._socket is None:
                 return False
             has_room = self._backlog_bytes + len(message) <= BACKLOG_BYTES_MAX
@@ -89,6 +100,7 @@ class UnixSender:
             if self._thread is None and self._backlog:
                 self._send_first()
                 if self._backlog and self._socket is not None:
+                    self._progress_at = self._seconds()
                     thread = Thread(target=self._drain, name="unix-sender", daemon=True)
                     with suppress(RuntimeError):  # the next message tries again
                         thread.start()
@@ -159,7 +171,7 @@ class UnixSender:
         while True:
             with self._lock:
                 if self._backlog and self._send_first():
-                    waited = 0.0
+                    waited, self._progress_at = 0.0, self._seconds()
                     continue
                 if waited >= LINGER_SECONDS or not self._backlog or self._socket is None:
                     self._thread = None

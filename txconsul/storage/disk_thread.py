@@ -18,8 +18,8 @@ T = TypeVar("T")
 RETRY_SECONDS = 1.0
 #: A disk hangs if a thread has finished no task at so many checks in a row. A pause of the process counts as one check.
 HANG_CHECKS, CHECK_SECONDS = 5, 2.0
-#: The threads that compute or call other hosts, so that a long task says nothing about the disk.
-_NOT_WATCHED = frozenset({"signing", "archives", "configuration", "plugins", "discovery"})
+#: How the names of the threads begin that compute or work elsewhere, so that a long task says nothing about the disk.
+_NOT_WATCHED = ("signing", "destination", "configuration", "plugins", "discovery")
 
 _log = Logger("txconsul.agent")
 
@@ -57,7 +57,7 @@ class HangWatch:
     def add_task(self) -> None:
         """Count a new task."""
         self._added += 1
-        if self._timer is None and self._name not in _NOT_WATCHED:
+        if self._timer is None and not self._name.startswith(_NOT_WATCHED):
             self._timer = self._clock.callLater(CHECK_SECONDS, self._check, self.finished, 1)
 
     def stop(self) -> None:

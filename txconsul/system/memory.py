@@ -1,11 +1,12 @@
-"""Frees memory, and returns free memory to the system."""
+"""Frees memory, returns free memory to the system, and chooses which process ends when there is none."""
 
 from __future__ import annotations
 
 import ctypes
 import gc
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 _c_library = ctypes.CDLL(None)
 #: Only glibc has it. Other allocators return free pages by themselves.
@@ -35,6 +36,12 @@ def release_free_memory() -> None:
     """Return the free pages in the middle of the C heap, which takes about a millisecond for 50 MB."""
     if _malloc_trim is not None:
         _malloc_trim(ctypes.c_size_t(0))
+
+
+def be_killed_first() -> None:
+    """Ask Linux to kill this process before all others when memory ends (proc(5)). Other systems have no such rank."""
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
 
 
 @contextmanager

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from threading import Event, current_thread, main_thread
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 from twisted.internet.protocol import Factory
@@ -13,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.lifecycle.reloading import prepare_all
 from txconsul.agent.logs.file import CannotLog
+from txconsul.agent.monitoring import audit_sinks
 from txconsul.configuration.sections.audit import AuditSink
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent
@@ -259,6 +262,20 @@ class AuditTests(SynchronousTestCase):
         server.ask("GET", "/v1/status/leader")
         cluster.advance(1)
         self.assertEqual(other.read_text().count("\n"), 4)
+
+    def test_reloadWithHangingDisk(self) -> None:
+        """A reload does not wait for the disk of a new file, and accepts that file."""
+        cluster, returns = self.start(acl=False), Event()
+        self.addCleanup(returns.set)
+        self.patch(audit_sinks, "CHECK_SECONDS", 0)
+        file = audit_sinks._File
+
+        def hanging(sink: AuditSink) -> object:
+            return file(sink) if current_thread() is main_thread() else returns.wait() and Mock()
+
+        self.patch(audit_sinks, "_File", hanging)
+        self.reload(cluster["server1"], str(other := self.path.with_name("other.json")))
+        self.assertTrue(other.exists())
 
     def test_reopen(self) -> None:
         """After a reload with the same sinks, a file that was moved gets no more events."""

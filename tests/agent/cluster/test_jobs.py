@@ -203,7 +203,7 @@ class DatacenterTests(JobsTestCase):
         self.begin(1, audit={"enabled": True, "sink": {"file": sink}})
         self.ask(self.leader(), "GET", "status/leader")
         self.cluster.advance(SHOWN_SECONDS)
-        self.assertEqual([*self.failing()], [("server1", "audit_log", "")])
+        self.assertEqual([*self.failing()], [("server1", "audit_log", "file")])
         folder.unlink()
         folder.mkdir()
         self.cluster.until(lambda: not self.failing(), SHOWN_SECONDS)

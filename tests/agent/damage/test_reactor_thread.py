@@ -4,6 +4,7 @@ import builtins
 import io
 import os
 import sys
+import threading
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -66,7 +67,7 @@ class ReactorThreadTests(SynchronousTestCase):
         self.hanging, self.threads, self.faults, self.written = set(), [], set(), set()
         self.patch(stores, "DiskThread", self.new_thread)
         self.patch(file_writer, "start_new_thread", lambda work, arguments: work(*arguments))
-        self.patch(stores, "verify_in_child", stores.verify_in_process)
+        self.patch(stores.TrialRestores, "verify", lambda _, trial: stores.verify_in_process(trial))
         for name in _CHANGES.split():
             if hasattr(os, name):
                 self.record(os, name, lambda *_, **__: True)
@@ -96,7 +97,7 @@ class ReactorThreadTests(SynchronousTestCase):
                 return
             if frame.f_globals.get("__name__", "").startswith("txconsul."):
                 callers.append(frame.f_code.co_qualname)
-        if callers and not EXEMPT.keys() & callers:
+        if callers and threading.current_thread() is threading.main_thread() and not EXEMPT.keys() & callers:
             self.faults.add(f"{call} in {' < '.join(callers[:8])}")
 
     def deploy(self, kind, settings=""):

@@ -205,6 +205,7 @@ class SignalTests(OneAgentTestCase):
         paths = log, audit = self.folder / "agent.log", self.folder / "audit.json"
         self.begin(secure=True, log_file=str(log), audit={"enabled": True, "sink": {"file": {"path": str(audit)}}})
         log_file = startup.log_file(self.host.agent.reloading.current)
+        log_file.open()
         self.addCleanup(log_file.close)
         for path in paths:
             path.rename(path.with_suffix(".1"))

@@ -76,6 +76,7 @@ class WaitingTests(OneAgentTestCase):
     def test_hangUp(self):
         """SIGHUP reopens the log."""
         log = log_file(self.host._load_configuration())
+        log.open()
         self.addCleanup(log.close)
         (self.folder / "agent.log").unlink()
         self.host._service.hang_up(log)

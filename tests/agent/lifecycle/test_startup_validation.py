@@ -40,8 +40,6 @@ class VettingTests(SynchronousTestCase):
         for text, words in (
             (f'pid_file = "{self.folder}/no/pid"', "pid_file"),
             (f'pid_file = "{self.folder}"', "pid_file"),
-            (f'log_file = "{self.folder}/no/"', "log_file"),
-            (f'log_file = "{self.folder}/file/log"', "log_file"),
             ('unix_sockets { user = "no-such-user" }', "'no-such-user'"),
             ('unix_sockets { group = "no-such-group" }', "'no-such-group'"),
             ('server = true\nraft_logstore { backend = "none" }', "'none'"),
@@ -54,10 +52,6 @@ class VettingTests(SynchronousTestCase):
             ('services = [{ name = "a" port = 1 }, { name = "a" port = 2 }]', 'service ID "a"'),
             (f'services = [{{ name = "a" check {CHECK} }}, {{ name = "b" check {CHECK} }}]', 'check ID "c"'),
             (f'service {{ name = "a" check {CHECK} }}\ncheck {CHECK}', 'check ID "c"'),
-            (
-                f'server = true\nsnapshot_agent {{ local_storage {{ path = "{self.folder}/no" }} }}',
-                "/no is no directory: it must exist before the agent starts (snapshot_agent.local_storage.path in",
-            ),
         ):
             self.assertIn(words, self.load(text), text)
 
@@ -65,7 +59,8 @@ class VettingTests(SynchronousTestCase):
         """If the agent will run on another machine, missing files are only warnings."""
         path = self.folder / "agent.hcl"
         for text, words in (
-            ('log_file = "/none/log"', "on this machine, an agent would not start: log_file /none/log"),
+            ('log_file = "/none/log"', "on this machine, an agent could not write to log_file /none/log"),
+            ('server = true snapshot_agent { local_storage { path = "/none" } }', "/none is no directory"),
             ('tls { defaults { ca_file = "none" } }', "ca_file none: No such file or directory"),
             ('unix_sockets { user = "no-such-user" }', "'no-such-user'"),
             ('check { id = "c" name = "c" ttl = "1s" service_id = "none" }', 'ServiceID "none" does not exist'),
@@ -124,6 +119,8 @@ class VettingTests(SynchronousTestCase):
         for text in (
             f'pid_file = "{self.folder}/pid"\nlog_file = "{self.folder}/"',
             f'pid_file = "{self.folder}/run/pid"',
+            f'log_file = "{self.folder}/not/mounted/"',
+            f'server = true\nsnapshot_agent {{ local_storage {{ path = "{self.folder}/not/mounted" }} }}',
             f'snapshot_agent {{ local_storage {{ path = "{self.folder}/only/servers/need/it" }} }}',
             'unix_sockets { user = "12345" }',
             'watches = [{ type = "key" key = "a" args = ["true"] }]',

@@ -108,3 +108,24 @@ class SyslogTests(SynchronousTestCase):
                 connection.settimeout(DEADLINE_SECONDS)
                 for number in range(500):
                     self.assertRegex(lines.readline(), rb"^<133>[^<]*: x{3000} %d\n$" % number)
+
+    def test_stalled(self) -> None:
+        """A syslog that does not read is stalled from the first line that waits, not from the last one that it took."""
+        self.listen()
+        syslog = Syslog("LOCAL0", sockets=(self.path,), seconds=lambda: self.now)
+        self.addCleanup(syslog.close)
+        self.now = 100.0
+        for _ in range(2000):
+            syslog.send("line", 5, 0)
+        self.now += 20
+        self.assertEqual(syslog.stalled_seconds, 20)
+
+    def test_tryAgain(self) -> None:
+        """The error of a missing syslog ends when it runs, also if nothing is logged."""
+        syslog = Syslog("LOCAL0", sockets=(self.path,), seconds=lambda: self.now)
+        self.addCleanup(syslog.close)
+        before = syslog.error
+        self.listen()
+        self.now += RETRY_SECONDS
+        syslog.try_again()
+        self.assertEqual((before, syslog.error), ("syslog does not run", ""))

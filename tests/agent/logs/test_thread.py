@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from threading import Event
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.logs import thread as log_thread
+from txconsul.agent.logs.file import LogFile
 from txconsul.agent.logs.thread import LogThread
 
 DEADLINE_SECONDS = 120
@@ -49,3 +52,33 @@ class LogThreadTests(SynchronousTestCase):
         disk.works.set()
         log.close()
         self.assertEqual(disk.lines, ["first", "a", "b", "lost 3"])
+
+    def test_stalled(self) -> None:
+        """Only the time in a write counts as stalled, not an idle time."""
+        self.patch(log_thread, "CLOSE_SECONDS", DEADLINE_SECONDS)
+        disk, clock = Disk(), Clock()
+        log = LogThread(disk, str, clock.seconds)
+        clock.advance(100)
+        log.write("first")
+        self.assertTrue(disk.entered.wait(DEADLINE_SECONDS))
+        clock.advance(20)
+        stalled = log.stalled_seconds
+        disk.works.set()
+        log.close()
+        self.assertEqual((stalled, log.stalled_seconds), (20, 0))
+
+    def test_fileReturns(self) -> None:
+        """A file that cannot be opened is an error. The next attempt opens it, and says how many lines were lost."""
+        self.patch(log_thread, "FLUSH_SECONDS", DEADLINE_SECONDS)
+        path = Path(self.mktemp()) / "log"
+        file = LogFile(str(path))
+        self.addCleanup(file.close)
+        log = LogThread(file, "lost {}".format)
+        self.addCleanup(log.close)
+        log.write("first")
+        log.flush()
+        self.assertIn("No such file", log.error)
+        path.parent.mkdir()
+        log.try_again()
+        log.flush()
+        self.assertEqual((log.error, path.read_text()), ("", "lost 1"))

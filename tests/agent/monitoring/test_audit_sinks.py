@@ -22,10 +22,10 @@ from txconsul.agent.monitoring.audit_sinks import (
     QUEUED_BYTES_MAX,
     RETRY_SECONDS,
     AuditSinks,
-    opener,
 )
 from txconsul.configuration.sections.audit import AuditSink
 from txconsul.net import unix_sender
+from txconsul.storage.disk_thread import Inline
 
 
 def sink(path: str, *, rotate_bytes: int = 0, archives: int = 0) -> AuditSink:
@@ -38,7 +38,7 @@ class Case(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.clock = Clock()
-        self.sinks = AuditSinks(self.clock)
+        self.sinks = AuditSinks(self.clock, "LOCAL0", lambda name: Inline())
         self.addCleanup(self.sinks.change, ())
         self.logged: list[LogEvent] = []
         globalLogPublisher.addObserver(self.logged.append)
@@ -46,7 +46,7 @@ class Case(SynchronousTestCase):
 
     def use(self, *settings: AuditSink) -> None:
         """Write to these."""
-        self.sinks.change([(one.name, opener(one, "LOCAL0")) for one in settings])
+        self.sinks.change(settings)
 
 
 class FileTests(Case):
@@ -59,10 +59,13 @@ class FileTests(Case):
     def test_hangingDisk(self) -> None:
         """While the disk hangs, one write waits, and only the latest events are kept."""
         disk = HeldWorker()
-        self.sinks = AuditSinks(self.clock, disk)
+        self.sinks = AuditSinks(self.clock, "LOCAL0", lambda name: disk)
         self.use(sink(str(self.path)))
+        disk.release()
+        self.sinks.write(b"first\n")
+        self.clock.advance(FLUSH_SECONDS)
         large = b"x" * (QUEUED_BYTES_MAX // 2) + b"\n"
-        for event in (b"first\n", b"lost\n", large, large, b"last\n"):
+        for event in (b"lost\n", large, large, b"last\n"):
             self.sinks.write(event)
             self.sinks.reopen()
             self.clock.advance(FLUSH_SECONDS)
@@ -74,12 +77,26 @@ class FileTests(Case):
         self.assertEqual([line[:5] for line in self.path.read_bytes().split()], [b"first", b"xxxxx", b"last"])
         self.assertEqual([event["lost"] for event in self.logged if "lost" in event], [2])
 
+    def test_reloadWhileHanging(self) -> None:
+        """A sink that a reload does not change keeps its thread and its events."""
+        disks = [HeldWorker(), HeldWorker()]
+        new_disks = iter(disks)
+        self.sinks = AuditSinks(self.clock, "LOCAL0", lambda name: next(new_disks))
+        self.use(sink(str(self.path)))
+        self.sinks.write(b"1\n")
+        self.use(sink(str(self.path)), sink(f"{self.path}.2"))
+        self.assertEqual(len(disks[0].tasks), 1)
+        disks[0].release()
+        self.assertEqual(self.path.read_text(), "1\n")
+        self.use()
+        disks[0].release()
+
     def test_together(self) -> None:
         """Events are written together after a moment, or when there are many. The directory is made."""
         self.use(sink(str(self.path)), sink(f"{self.path}.2"))
         self.sinks.write(b"1\n")
         self.sinks.write(b"2\n")
-        self.assertFalse(self.path.exists())
+        self.assertEqual(self.path.read_text(), "")
         self.clock.advance(FLUSH_SECONDS)
         self.assertEqual(self.path.read_text(), "1\n2\n")
         self.assertEqual(Path(f"{self.path}.2").read_text(), "1\n2\n")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Iterable
-from threading import Event
 from typing import Any
 
 from twisted.internet import reactor
@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul.agent.server import stores
-from txconsul.agent.snapshots.archive_verification import Restored, VerificationFailed
-from txconsul.agent.snapshots.schedule import ABANDONED_SECONDS, RETRY, ArchiveNames
+from txconsul.agent.snapshots.archive_verification import Restored, Trial, VerificationFailed
+from txconsul.agent.snapshots.schedule import RETRY, ArchiveNames
 from txconsul.agent.snapshots.storage import Directory
 from txconsul.testing import MemoryAgent, MemoryCluster, TestServer
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -75,9 +75,9 @@ class ScheduleTests(SynchronousTestCase):
         assert leader is not None
         return leader
 
-    def metric(self, name: str) -> Any:
-        """A metric of the leader; of a sample, its count."""
-        agent = self.leader().agent
+    def metric(self, name: str, server: MemoryAgent | None = None) -> Any:
+        """A metric of a server, by default of the leader; of a sample, its count."""
+        agent = (server or self.leader()).agent
         assert agent is not None
         (found,) = [
             one for one in agent.context.introspection.exposed_metrics() if one.name == f"consul.snapshot_agent.{name}"
@@ -88,8 +88,7 @@ class ScheduleTests(SynchronousTestCase):
         """The newest are kept, and files of others stay. Each can be restored."""
         self.begin()
         others = ["consul-1479360073448728784.snap", "consul-dc2-20200101T000000Z.snap", "notes"]
-        recent = ArchiveNames("dc1").name(int(BEGAN_UTC + self.cluster.clock.now), ".unproven")
-        for name in (*others, recent, ArchiveNames("dc1").name(5, ".unproven")):
+        for name in others:
             with open(os.path.join(self.path, name), "w"):
                 pass
         self.assertTrue(self.leader().ask("PUT", "/v1/kv/a", "1").json())
@@ -98,14 +97,10 @@ class ScheduleTests(SynchronousTestCase):
         kept = self.times()
         self.assertEqual(kept, [first + count * INTERVAL for count in (2, 3, 4)])
         names = [ArchiveNames("dc1").name(taken) for taken in kept]
-        self.assertEqual(sorted(os.listdir(self.path)), sorted([*others, recent, *names]))
+        self.assertEqual(sorted(os.listdir(self.path)), sorted([*others, *names]))
         self.assertEqual(self.metric("last_success"), kept[-1])
         self.assertEqual(self.metric("size"), os.path.getsize(os.path.join(self.path, names[-1])))
         self.assertEqual(self.metric("time"), 5)
-        for server in self.cluster.servers:
-            server.wall_offset = ABANDONED_SECONDS
-        self.cluster.advance(INTERVAL)
-        self.assertNotIn(recent, os.listdir(self.path))
         self.leader().ask("DELETE", "/v1/kv/a")
         with open(os.path.join(self.path, ArchiveNames("dc1").name(self.times()[0])), "rb") as file:
             self.assertEqual(self.leader().ask("PUT", "/v1/snapshot", file.read()).status, 200)
@@ -175,6 +170,66 @@ class ScheduleTests(SynchronousTestCase):
         self.cluster.advance(INTERVAL / 2)
         self.assertEqual(len(self.times()), 2)
 
+    def touch(self, taken: int, ending: str = ".snap") -> str:
+        """Make a file with the name of an archive, and return that name."""
+        name = ArchiveNames("dc1").name(taken, ending)
+        with open(os.path.join(self.path, name), "w"):
+            return name
+
+    def fill_disk(self, files: int) -> None:
+        """Refuse a new file while the directory has so many."""
+        put = Directory.put
+
+        def limited(storage: Any, name: str, pieces: Iterable[bytes]) -> None:
+            if len(os.listdir(self.path)) >= files:
+                raise OSError("no space")
+            put(storage, name, pieces)
+
+        self.patch(Directory, "put", limited)
+
+    def test_fullDisk(self) -> None:
+        """The archives beyond C{retain}, and what a killed server has left, make room for the next one."""
+        self.begin()
+        (first,) = self.times()
+        for taken in range(1, 5):
+            self.touch(taken)
+        self.touch(first + 1, ".unproven")
+        self.fill_disk(4)
+        self.cluster.advance(INTERVAL)
+        self.assertEqual((self.times(), len(os.listdir(self.path))), ([4, first, first + INTERVAL], 3))
+
+    def test_neverBelowRetain(self) -> None:
+        """A disk that has room for only C{retain} archives keeps them."""
+        self.begin()
+        (first,) = self.times()
+        for taken in (1, 2):
+            self.touch(taken)
+        self.fill_disk(3)
+        self.cluster.advance(2 * INTERVAL)
+        self.assertEqual(self.times(), [1, 2, first])
+
+    def test_laterFileStays(self) -> None:
+        """An unverified file that is newer than the leader's own attempt may be the next leader's."""
+        self.begin()
+        later = self.touch(self.times()[0] + INTERVAL + 1, ".unproven")
+        self.cluster.advance(INTERVAL)
+        self.assertEqual((len(self.times()), later in os.listdir(self.path)), (2, True))
+
+    def test_neverWorked(self) -> None:
+        """Without any archive, the last success is 0 at the leader, so that an alert fires, and unknown elsewhere."""
+        self.fill_disk(0)
+        self.begin(3)
+        times = {server.leads: self.metric("last_success", server) for server in self.cluster.servers}
+        self.assertEqual((times[True], math.isnan(times[False])), (0, True))
+
+    def test_missingDirectory(self) -> None:
+        """Each server starts and names the directory. None creates it."""
+        missing = os.path.abspath(self.mktemp())
+        with capturedLogs() as events:
+            self.begin(3, backup_destinations={"local_storage": [{"path": missing}]})
+        warned = [event["location"] for event in events if "will fail while this server leads" in event["log_format"]]
+        self.assertEqual((warned, os.path.exists(missing), len(self.times())), ([missing] * 3, False, 1))
+
     def test_clockSetBack(self) -> None:
         """A snapshot with a time in the future does not stop the schedule, and is not taken for the newest one."""
         self.begin()
@@ -191,11 +246,11 @@ class StoppedTests(TestCase):
     async def test_deleted(self) -> None:
         """The unfinished file is deleted."""
 
-        def prove(path: str, stopped: Event) -> Restored:
-            self.assertTrue(stopped.wait(DEADLINE_SECONDS))
+        def prove(_: object, trial: Trial) -> Restored:
+            self.assertTrue(trial.stopped.wait(DEADLINE_SECONDS))
             raise VerificationFailed
 
-        self.patch(stores, "verify_in_child", prove)
+        self.patch(stores.TrialRestores, "verify", prove)
         path = self.mktemp()
         os.makedirs(path)
         server = await TestServer(reactor, {"snapshot_agent": {"local_storage": {"path": path}}}).start()

@@ -47,7 +47,7 @@ class ChoiceTests(SynchronousTestCase):
         hidden = {name: None for name in sys.modules if name.partition(".")[0] == "botocore"}
         with patch.dict(sys.modules, {**hidden, "botocore": None}):
             error = self.assertRaises(StorageFailed, storages_of, settings({"aws_storage": {"s3_bucket": "b"}}))
-        self.assertIn("txconsul's extra 'aws' installs: pip install 'txconsul[aws]'", str(error))
+        self.assertIn("S3 needs the library botocore: pip install botocore", str(error))
 
 
 class DirectoryTests(SynchronousTestCase):
@@ -62,19 +62,19 @@ class DirectoryTests(SynchronousTestCase):
         """A file is written, read, renamed and deleted. Only its owner may read it."""
         os.makedirs(os.path.join(self.path, "other"))
         self.directory.put("a", iter([b"one", b"", b"two"]))
-        with self.directory.read("a") as path, open(path, "rb") as file:
+        with self.directory.read("a") as file:
             self.assertEqual(file.read(), b"onetwo")
-        self.assertEqual(os.stat(path).st_mode & 0o777, 0o600)
+        self.assertEqual(os.stat(file.name).st_mode & 0o777, 0o600)
         self.directory.rename("a", "b")
         self.assertEqual(self.directory.sizes(), {"b": 6})
         self.directory.delete("b")
         self.assertEqual(self.directory.sizes(), {})
 
     def test_unusable(self) -> None:
-        """The directory must exist."""
+        """A missing directory is refused at its use, not at the start."""
         for path in (os.path.join(self.path, "none"), __file__):
-            error = self.assertRaises(StorageFailed, Directory, path)
-            self.assertEqual(str(error), f"{path} is no directory: it must exist before the agent starts")
+            error = self.assertRaises(StorageFailed, Directory(path).check)
+            self.assertEqual(str(error), f"{os.path.abspath(path)} is no directory, and the agent does not create it")
 
     def test_full(self) -> None:
         """The error of a full disk has its cause, and no descriptor stays open."""

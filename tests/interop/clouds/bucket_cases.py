@@ -79,9 +79,9 @@ class BucketTests(TestCase):
         bucket = self.bucket()
         self.assertEqual(bucket.sizes(), {})
         bucket.put("a", iter([b"one", b"two"]))
-        with bucket.read("a") as path, open(path, "rb") as file:
+        with bucket.read("a") as file:
             self.assertEqual(file.read(), b"onetwo")
-        self.assertFalse(os.path.exists(path))
+            self.assertEqual(os.fstat(file.fileno()).st_nlink, 0)
         bucket.rename("a", "b")
         self.assertEqual(bucket.sizes(), {"b": 6})
         self.assertIn("consul-snapshot/b", self.stored())

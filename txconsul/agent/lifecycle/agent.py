@@ -63,7 +63,8 @@ if TYPE_CHECKING:
 
 def reopen_log(log_file: LogFile | None, worker: Worker) -> None:
     """Reopen C{log_file}, which may have been moved. An error is logged."""
-    if log_file is not None:
+    if log_file is not None and not log_file.awaits_reopening:
+        log_file.awaits_reopening = True
         worker.run(log_file.reopen).addErrback(
             lambda failure: Agent._log.error("Cannot reopen log_file: error={error}", error=failure.value)
         )
@@ -206,7 +207,7 @@ class Agent(ReportingMultiService):
     def hang_up(self, log_file: LogFile | None) -> None:
         """Handle SIGHUP. Logs that were moved are reopened first, since the reload may fail."""
         if self.running:
-            reopen_log(log_file, self._basic.stores.configuration)
+            reopen_log(log_file, self._basic.stores.log_file)
         self._serving.auditing.reopen()
         self.reloading.hang_up()
 

@@ -102,7 +102,7 @@ class PendingAgent(Service):
         if self._agent is not None:
             self._agent.hang_up(log_file)
         elif self.running:
-            reopen_log(log_file, self._stores.configuration)
+            reopen_log(log_file, self._stores.log_file)
             _log.warn(
                 "No reload: the agent still waits for {what}. Restart it to change that", what=self._preparation.subject
             )

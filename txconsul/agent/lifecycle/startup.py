@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any, Protocol
 from uuid import UUID
 
 from twisted.internet.error import CannotListenError
-from twisted.logger import ILogObserver, Logger
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.logs.file import LogFile
+from txconsul.agent.logs.watch import LogDestination, LogWatch
 from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.pools.pools import check_keyrings
 from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
@@ -33,6 +34,7 @@ from txconsul.system.memory import map_large_blocks, release_free_memory
 
 if TYPE_CHECKING:
     from txconsul.agent.lifecycle.pending_agent import PendingAgent, Preparation
+    from txconsul.agent.logs.syslog import Syslog
 
 _log = Logger("txconsul.agent")
 
@@ -45,11 +47,7 @@ class Reread(Protocol):
 
 
 def log_file(configuration: AgentConfiguration) -> LogFile | None:
-    """
-    The log file of C{log_file}; None if that is not set.
-
-    @raise CannotLog: it cannot be written.
-    """
+    """Return the log file of C{log_file}, which is not open yet; None if that is not set."""
     log = configuration.log
     if not log.file:
         return None
@@ -58,7 +56,7 @@ def log_file(configuration: AgentConfiguration) -> LogFile | None:
     )
 
 
-def syslog(configuration: AgentConfiguration) -> ILogObserver | None:
+def syslog(configuration: AgentConfiguration) -> Syslog | None:
     """
     The observer of C{enable_syslog}; None if that is not set. A warning says why nothing may arrive there.
     """
@@ -181,6 +179,7 @@ def assemble(
     change_log_level: Callable[[str], object] | None = None,
     early: Mapping[str, socket.socket] | None = None,
     listening: Callable[[], object] = lambda: None,
+    logs: Mapping[str, LogDestination] | None = None,
 ) -> Agent | PendingAgent:
     """
     Make an agent that has this process for itself.
@@ -190,6 +189,7 @@ def assemble(
     @param change_log_level: changes the log level, for a reload.
     @param early: see L{open_early<txconsul.agent.listeners.early_http.open_early>}.
     @param listening: called when all ports are open.
+    @param logs: the destinations of the log by their names. The agent reports one that fails or hangs.
     @raise TxconsulError: see L{open_agent}, like C{OSError}.
     """
     failures: list[Failure] = []
@@ -205,6 +205,8 @@ def assemble(
 
     def on_made(agent: Agent) -> None:
         LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
+        if logs:
+            LogWatch(logs, reactor).setServiceParent(agent)
         agent.watch_installation()
         agent.listening.addCallback(lambda _: listening())
         # The heap of a server may be so large that a release would delay requests.

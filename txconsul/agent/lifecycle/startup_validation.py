@@ -10,7 +10,7 @@ from __future__ import annotations
 import grp
 import os
 import pwd
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -82,6 +82,8 @@ def validate_configuration(configuration: AgentConfiguration, reactor: Any, *, h
         if here:
             raise
         warnings.append(f"on this machine, an agent would not start: {error}")
+    if not here:  # an agent checks them in threads, since they may hang
+        warnings += [f"on this machine, an agent could not write to {problem}" for problem in _unusable(configuration)]
     return msgspec.structs.replace(configuration, warnings=tuple(warnings))
 
 
@@ -181,8 +183,16 @@ def _check_file_path(key: str, path: str, data_dir: str) -> None:
         raise ConfigurationError(f"{key} {path}: is a directory")
 
 
-def _check_log_file(configuration: AgentConfiguration, *_: object) -> None:
-    _check_file_path("log_file", log_path(configuration.log.file), configuration.data_dir)
+def _unusable(configuration: AgentConfiguration) -> Iterator[str]:
+    """Yield the problems of C{log_file} and of the directories for scheduled snapshots. They do not stop a start."""
+    try:
+        _check_file_path("log_file", log_path(configuration.log.file), configuration.data_dir)
+    except ConfigurationError as error:
+        yield str(error)
+    if configuration.server:
+        from txconsul.agent.snapshots.destinations import problems_of
+
+        yield from [f"a destination of snapshot_agent: {one}" for one in problems_of(configuration.snapshot_agent)]
 
 
 def _check_pid_file(configuration: AgentConfiguration, *_: object) -> None:
@@ -235,7 +245,6 @@ _RULES: Rules = (
 _MACHINE_RULES: Rules = (
     ((), lambda configuration, *_: validate_tls(configuration)),
     ((), _check_invitation),
-    (("log_file",), _check_log_file),
     (("pid_file",), _check_pid_file),
     (("unix_sockets.user", "unix_sockets.group"), _check_socket_owner),
     (

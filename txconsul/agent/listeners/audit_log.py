@@ -6,10 +6,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from twisted.internet.interfaces import IReactorTime
-from twisted.logger import Logger
 
+from txconsul.agent.destination_worker import NewWorker
 from txconsul.agent.environment import Environment
-from txconsul.agent.logs.file import CannotLog
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.audit import AuditSink
@@ -18,7 +17,6 @@ from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import Application, HTTPFactory, refuse_unreadable
 from txconsul.metrics.jobs import Job
-from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
     from txconsul.agent.monitoring.audit_sinks import AuditSinks
@@ -28,8 +26,6 @@ if TYPE_CHECKING:
 class Auditing:
     """The events of an agent's HTTP requests, and its sinks."""
 
-    _logger = Logger("txconsul.agent")
-
     def __init__(
         self,
         api: APIDispatcher,
@@ -37,15 +33,15 @@ class Auditing:
         facility: str,
         clock: IReactorTime,
         environment: Environment,
-        worker: Worker | None = None,
+        new_worker: NewWorker,
     ) -> None:
         """
         @param authorizer: see L{txconsul.api.audit_log.AuditLog}.
         @param facility: of syslog.
-        @param worker: writes the events; None to do that in the caller's thread.
+        @param new_worker: makes the worker of each sink.
         """
         self._api = api
-        self._worker = worker
+        self._new_worker = new_worker
         self._authorizer = authorizer
         self._clock = clock
         self._environment = environment
@@ -56,49 +52,47 @@ class Auditing:
 
     @property
     def jobs(self) -> list[Job]:
-        """The writing of events, while there are sinks."""
-        return [self._sinks.job] if self._sinks is not None and self._configured_sinks else []
+        """Return the job of each sink."""
+        return [] if self._sinks is None else self._sinks.jobs
 
     def start(self, configuration: AgentConfiguration) -> None:
-        """Open the sinks, before the first L{serve}. One that cannot be written is tried again later."""
-        try:
-            self.prepare(configuration)()
-        except CannotLog as error:
-            self._logger.error("The audit log cannot be written yet: {error}", error=error)
-            self.prepare(configuration, is_checked=False)()
+        """Start the sinks, before the first L{serve}. Each is opened in its thread, and again after a failure."""
+        self._change(_sinks_of(configuration))
 
-    def prepare(self, configuration: AgentConfiguration, is_checked: bool = True) -> Callable[[], object]:
+    def prepare(self, configuration: AgentConfiguration) -> Callable[[], object]:
         """
-        Prepare the change to other sinks, or to none. The same sinks are reopened.
+        Prepare the change to other sinks, or to none. The sinks that stay are reopened, and one of them that fails or
+        hangs does not stop the reload.
 
-        @param is_checked: whether every sink must be writable now.
         @return: makes the change. Call L{serve} after it.
-        @raise CannotLog: a file cannot be written.
+        @raise CannotLog: the file of a new sink cannot be written.
         """
-        audit = configuration.audit
-        sinks = audit.sinks if audit.enabled else ()
+        sinks, paths = _sinks_of(configuration), {sink.path for sink in self._configured_sinks}
+        if new := [sink for sink in sinks if sink.path not in paths]:
+            from txconsul.agent.monitoring.audit_sinks import check_file
+
+            for sink in new:
+                check_file(sink)
+        return lambda: self._change(sinks)
+
+    def _change(self, sinks: tuple[AuditSink, ...]) -> None:
         if sinks == self._configured_sinks:
-            return self.reopen
-        from txconsul.agent.monitoring.audit_sinks import AuditSinks, opener
+            self.reopen()
+            return
+        from txconsul.agent.logs.syslog import known_facility
+        from txconsul.agent.monitoring.audit_sinks import AuditSinks
         from txconsul.api.audit_log import AuditLog
 
-        destinations = [(sink.name, opener(sink, self._facility)) for sink in sinks]
-        for _, open in destinations if is_checked else ():
-            open().close()
-
-        def change() -> None:
-            self._configured_sinks = sinks
-            if self._sinks is None:
-                self._sinks = AuditSinks(self._clock, self._worker)
-            self._sinks.change(destinations)
-            environment = self._environment
-            self._log = (
-                AuditLog(self._api, self._authorizer, self._sinks.write, environment.wall_ns, environment.new_id)
-                if sinks
-                else None
-            )
-
-        return change
+        self._configured_sinks = sinks
+        if self._sinks is None:
+            self._sinks = AuditSinks(self._clock, known_facility(self._facility), self._new_worker)
+        self._sinks.change(sinks)
+        environment = self._environment
+        self._log = (
+            AuditLog(self._api, self._authorizer, self._sinks.write, environment.wall_ns, environment.new_id)
+            if sinks
+            else None
+        )
 
     def serve(
         self, http: HTTPFactory, application: Application, refused: Callable[[Request, Exception], HTTPResponse]
@@ -119,4 +113,8 @@ class Auditing:
     def close(self) -> None:
         """Write the last events."""
         if self._sinks is not None:
-            self._sinks.change(())
+            self._sinks.close()
+
+
+def _sinks_of(configuration: AgentConfiguration) -> tuple[AuditSink, ...]:
+    return configuration.audit.sinks if configuration.audit.enabled else ()

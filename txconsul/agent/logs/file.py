@@ -20,6 +20,7 @@ from txconsul.errors import TxconsulError
 
 #: The default age for rotation, in seconds.
 ROTATE_SECONDS = 24 * 3600.0
+_NOT_OPEN = -1
 
 
 class CannotLog(TxconsulError):
@@ -28,9 +29,11 @@ class CannotLog(TxconsulError):
 
 class LogFile:
     """
-    The part of C{TextIO} that logging needs. It appends to an existing file.
+    The part of C{TextIO} that logging needs. It appends to an existing file. Its first write opens the file, since the
+    disk may hang or fail when the agent starts.
 
     @ivar path: the file; rotated ones are named C{consul-NANOSECONDS.log}.
+    @ivar awaits_reopening: whether a call of L{reopen} waits in a worker. The caller sets it.
     """
 
     def __init__(
@@ -50,7 +53,6 @@ class LogFile:
         @param archives: the number of rotated files to keep; 0 keeps all, and a negative number none.
         @param mode: the permissions of the files; by default 0640 without those that the umask forbids.
         @param setting: the name of the setting, for errors.
-        @raise CannotLog: the file cannot be written.
         """
         self.path = log_path(path)
         self._rotate_bytes = rotate_bytes
@@ -59,11 +61,23 @@ class LogFile:
         self._mode = mode
         self._now_ns = now_ns
         self._lock = Lock()  # one thread writes, another one may reopen
+        self._setting = setting
+        self._file = _NOT_OPEN
+        self.awaits_reopening = False
+
+    def open(self) -> None:
+        """
+        Open the file unless it is open, and remove the rotated files beyond the limit.
+
+        @raise CannotLog: the file cannot be written.
+        """
+        if self._file != _NOT_OPEN:
+            return
         try:
             self._remove_archives()
             self._open()
         except (OSError, ValueError) as error:
-            raise CannotLog(f"{setting} {self.path}: {getattr(error, 'strerror', None) or error}") from error
+            raise CannotLog(f"{self._setting} {self.path}: {getattr(error, 'strerror', None) or error}") from error
 
     def _open(self) -> None:
         file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
@@ -86,7 +100,9 @@ class LogFile:
         Write whole lines. Rotate the file first, if it is too large or too old.
 
         @raise OSError: the disk is full, for example, and none of them is in the file.
+        @raise CannotLog: the file cannot be opened.
         """
+        self.open()
         age = (self._now_ns() - self._since) / 1e9
         if self._is_file and ((0 < self._rotate_bytes <= self._written) or age >= self._rotate_seconds):
             self._rotate()
@@ -109,9 +125,10 @@ class LogFile:
 
         @raise OSError: it cannot be opened, and the old file is still used.
         """
-        if not self._is_file:
-            return
+        self.awaits_reopening = False
         with self._lock:
+            if self._file == _NOT_OPEN or not self._is_file:
+                return
             with suppress(FileNotFoundError):
                 if os.path.samestat(os.stat(self.path), os.fstat(self._file)):
                     return
@@ -120,8 +137,9 @@ class LogFile:
             os.close(old)
 
     def close(self) -> None:
-        """Close the file."""
-        os.close(self._file)
+        """Close the file, if it is open."""
+        if self._file != _NOT_OPEN:
+            os.close(self._file)
 
     def _rotate(self) -> None:
         stem, extension = os.path.splitext(self.path)

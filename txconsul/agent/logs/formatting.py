@@ -11,6 +11,7 @@ import sys
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 import msgspec
 from twisted.logger import (
@@ -25,6 +26,9 @@ from twisted.logger import (
 from zope.interface import implementer
 
 from txconsul.agent.logs.thread import LogThread, Out
+
+if TYPE_CHECKING:
+    from txconsul.agent.logs.watch import LogDestination
 from txconsul.errors import TxconsulError
 
 #: Consul's log levels, and those of twisted.logger, which has no trace level.
@@ -125,17 +129,18 @@ class BackgroundLines:
     def __init__(self, out: Out, line: Callable[[LogEvent], str]) -> None:
         """@param line: formats an event."""
         self._line = line
-        self._thread = LogThread(out, self._describe_loss)
+        self.thread = LogThread(out, self._describe_loss)
+        self.thread.try_again()  # a file is opened, or reported, before the first line
         atexit.register(self.close)
 
     def close(self) -> None:
         """Write the last lines. This happens by itself when the interpreter exits."""
-        self._thread.close()
+        self.thread.close()
 
     def __call__(self, event: LogEvent) -> None:
-        self._thread.write(self._line(event))
+        self.thread.write(self._line(event))
         if event.get("log_level") in (LogLevel.warn, LogLevel.error, LogLevel.critical):
-            self._thread.flush()
+            self.thread.flush()
 
     def _describe_loss(self, count: int) -> str:
         text = f"Log lines were lost, because their destination was too slow or failed: count={count}"
@@ -151,15 +156,18 @@ def filter_by_level(inner: ILogObserver, level: str) -> ILogObserver:
 
 def start_logging(
     level: str, json: bool, file: Out | None = None, syslog: ILogObserver | None = None
-) -> Callable[[str], None]:
+) -> tuple[Callable[[str], None], dict[str, LogDestination]]:
     """
     Start logging to standard output, and also to a file and to syslog if they are given.
 
-    @return: a function that changes the log level.
+    @return: a function that changes the log level, and the threads that write, by the names of their destinations.
     """
     threshold = LogLevelFilterPredicate(defaultLogLevel=LEVELS[level.lower()])
-    outs: list[Out] = [sys.stdout] if file is None else [sys.stdout, file]
-    observers: list[ILogObserver] = [BackgroundLines(out, json_line if json else text_line) for out in outs]
+    outs: dict[str, Out | None] = {"standard output": sys.stdout, "log_file": file}
+    line = json_line if json else text_line
+    writers = {name: BackgroundLines(out, line) for name, out in outs.items() if out is not None}
+    observers: list[ILogObserver] = [*writers.values()]
+    destinations: dict[str, LogDestination] = {name: writer.thread for name, writer in writers.items()}
     if syslog is not None:
         observers.append(syslog)
     globalLogBeginner.beginLoggingTo(
@@ -169,4 +177,4 @@ def start_logging(
     def change(to: str) -> None:
         threshold.setLogLevelForNamespace("", LEVELS[to.lower()])
 
-    return change
+    return change, destinations

@@ -75,6 +75,20 @@ class Syslog:
         """Whether syslog runs."""
         return self._sender.is_connected
 
+    @property
+    def error(self) -> str:
+        """See L{LogDestination<txconsul.agent.logs.watch.LogDestination>}."""
+        return "" if self.is_open else "syslog does not run"
+
+    @property
+    def stalled_seconds(self) -> float:
+        """See L{LogDestination<txconsul.agent.logs.watch.LogDestination>}."""
+        return self._sender.stalled_seconds
+
+    def try_again(self) -> None:
+        """See L{LogDestination<txconsul.agent.logs.watch.LogDestination>}."""
+        self._sender.connect_if_due()
+
     def __call__(self, event: LogEvent) -> None:
         """Send a log event."""
         at = event.get("log_time") or time.time()

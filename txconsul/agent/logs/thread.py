@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Callable
-from contextlib import suppress
 from threading import Condition, Thread
 from typing import Protocol
+
+from txconsul.agent.logs.file import CannotLog
 
 #: The maximum number of characters that wait for a destination. Further lines are dropped.
 QUEUED_MAX = 4 * 1024 * 1024
@@ -28,10 +30,19 @@ class Out(Protocol):
 
 
 class LogThread:
-    """An L{Out} that passes its lines to another one, in order. It is thread-safe."""
+    """
+    An L{Out} that passes its lines to another one, in order. It is thread-safe.
 
-    def __init__(self, out: Out, describe_loss: Callable[[int], str]) -> None:
-        """@param describe_loss: returns a line that says how many lines were dropped."""
+    @ivar error: why the last lines were not written; empty if they were.
+    """
+
+    def __init__(
+        self, out: Out, describe_loss: Callable[[int], str], seconds: Callable[[], float] = time.monotonic
+    ) -> None:
+        """
+        @param describe_loss: returns a line that says how many lines were dropped.
+        @param seconds: a monotonic clock.
+        """
         for stream in (sys.__stdout__, sys.__stderr__):
             # At its exit, Python flushes these. It would wait for ever for the lock of a thread that cannot write.
             if stream is not None and out is stream:
@@ -41,12 +52,24 @@ class LogThread:
         self._queued: list[str] = []
         self._size = self._dropped = 0
         self._writing = self._is_slow = self._closed = False
+        self._seconds, self._progress_at = seconds, 0.0
+        self.error = ""
         self._start()
 
     def _start(self) -> None:
         self._process, self._changed = os.getpid(), Condition()
         self._thread = Thread(target=self._write_queued, name="log", daemon=True)
         self._thread.start()
+
+    @property
+    def stalled_seconds(self) -> float:
+        """See L{LogDestination<txconsul.agent.logs.watch.LogDestination>}."""
+        return self._seconds() - self._progress_at if self._writing else 0.0
+
+    def try_again(self) -> None:
+        """Write an empty text, unless lines wait. That opens a file, and repeats the line about lost ones."""
+        if self._is_idle():
+            self.write("")
 
     def write(self, text: str, /) -> None:
         """Queue a line."""
@@ -86,17 +109,23 @@ class LogThread:
                 self._changed.wait_for(lambda: self._queued or self._closed)
                 if not self._queued:
                     return
+                self._progress_at = self._seconds()
                 lines, unreported = self._queued, unreported + self._dropped
                 self._queued, self._size, self._dropped, self._writing = [], 0, 0, True
-            unreported += sum(not self._write_line(line) for line in lines)
-            if unreported and self._write_line(self._describe_loss(unreported)):
+            error = ""
+            for line in lines:
+                if error := self._attempt(self._out.write, line):
+                    unreported += bool(line)
+            if unreported and not (error := self._attempt(self._out.write, self._describe_loss(unreported))):
                 unreported = 0
-            with suppress(OSError, ValueError):
-                self._out.flush()
+            self.error = self._attempt(self._out.flush) or error
 
-    def _write_line(self, line: str) -> bool:
+    def _attempt(self, call: Callable[..., object], *arguments: str) -> str:
+        """Call a method of the destination, and return its error; empty if it has succeeded."""
         try:
-            self._out.write(line)
-        except (OSError, ValueError):  # the disk is full, or the pipe is closed
-            return False
-        return True
+            call(*arguments)
+        except (OSError, ValueError, CannotLog) as error:  # the disk is full, or the pipe is closed
+            return getattr(error, "strerror", None) or str(error) or type(error).__name__
+        finally:
+            self._progress_at = self._seconds()
+        return ""

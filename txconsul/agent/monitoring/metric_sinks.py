@@ -20,6 +20,7 @@ from txconsul.providers.plugin_calls import PluginCaller, start_call
 
 #: The longest time in seconds that the start waits for a sink. It is longer than Twisted waits for a connection.
 CONNECT_SECONDS_MAX = 45.0
+_STILL_SENDING = "the interval before is still being sent"
 
 _log = Logger("txconsul.agent")
 
@@ -82,8 +83,9 @@ class MetricSink:
     def send(self, reported: tuple[Reported, ...]) -> None:
         """Send the metrics of an interval. If the one before is still being sent, drop this one."""
         if self._running is not None:
+            self.job.failed(_STILL_SENDING)
             if not self._error:
-                self._log_error("the interval before is still being sent")
+                self._log_error(_STILL_SENDING)
             return
         self.job.started()
         sending = self._running = start_call(lambda: self.load().send(reported))

@@ -7,18 +7,19 @@ from __future__ import annotations
 import shutil
 import uuid
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
+from weakref import WeakSet
 
-from twisted.internet.defer import Deferred, succeed
-from twisted.internet.defer import TimeoutError as DeferredTimeout
+from twisted.internet.defer import Deferred, DeferredList, succeed
 from twisted.logger import Logger
 
+from txconsul.agent.destination_worker import NewWorker
 from txconsul.agent.server.peers_file import find_peers_file
-from txconsul.agent.snapshots.archive_verification import Verify, verify_in_child, verify_in_process
+from txconsul.agent.snapshots.archive_verification import TrialRestores, Verify, verify_in_process
 from txconsul.agent.stored.files import CacheDirectory
 from txconsul.errors import Corrupt
 from txconsul.interfaces import IHistoryStore, ILogStore, IMetricSink, ISnapshotStore, IStableStore
@@ -37,8 +38,8 @@ if TYPE_CHECKING:
     from txconsul.consensus.startup import Recovery
     from txconsul.storage.segments import SegmentLog
 
-#: Seconds that a stopping server waits for an archive of a scheduled snapshot to be given up.
-ARCHIVES_SECONDS = 2.0
+#: Seconds that a stopping agent waits for work that it can do without, such as the deletion of an unfinished archive.
+SIDE_WORK_SECONDS = 2.0
 #: Seconds that an agent waits for the end of another one in its data directory, which may have been stopped just now.
 LOCK_SECONDS = 2.0
 
@@ -56,11 +57,11 @@ class Stores(NamedTuple):
     @ivar close: closes everything, and the lock of the data directory last.
     @ivar recovery: the operator's C{peers.json} for this start, if there is one.
     @ivar publish_metrics: adds the metrics of C{log} and C{stable}. In memory, they are all zero.
-    @ivar archives: writes and verifies the archives of scheduled snapshots, which may take minutes.
-    @ivar verify_archive: restores such an archive into an empty state.
+    @ivar archives: makes the worker of each destination of scheduled snapshots.
+    @ivar verify_archive: restores the archive of a scheduled snapshot into an empty state.
     @ivar files: writes the agent's registrations and tokens, and reads the data directory for requests.
     @ivar configuration: for the configuration, the UI's files and the scripts of C{exec}, which may be on another disk.
-    @ivar audit: writes the audit log, likewise.
+    @ivar audit: makes the worker of each sink of the audit log.
     @ivar votes: writes term and vote to C{stable}.
     @ivar plugins: runs what blocks for the plugin of the certificate authority, which may hang.
     @ivar cache: where a client agent stores what its services need without servers; None for nowhere.
@@ -68,6 +69,7 @@ class Stores(NamedTuple):
     @ivar raft_files: those in C{raft/}, which belong to the log. C{worker} writes them.
     @ivar data_directory: None if Raft's data is in memory.
     @ivar new_scratch_file: makes a temporary file for a restore.
+    @ivar log_file: reopens C{log_file}, which may be on another disk.
     """
 
     node_id: str
@@ -81,11 +83,11 @@ class Stores(NamedTuple):
     recovery: Recovery | None = None
     publish_metrics: Callable[[IMetricSink], None] = LogCounts().publish
     kv_events: IHistoryStore | None = None
-    archives: Worker = Inline()
+    archives: NewWorker = lambda name: Inline()
     verify_archive: Verify = verify_in_process
     files: Worker = Inline()
     configuration: Worker = Inline()
-    audit: Worker = Inline()
+    audit: NewWorker = lambda name: Inline()
     votes: Worker = Inline()
     plugins: Worker = Inline()
     cache: CacheDirectory | None = None
@@ -93,27 +95,34 @@ class Stores(NamedTuple):
     data_directory: Path | None = None
     raft_files: NamedFiles = _NO_FILES
     new_scratch_file: Callable[[], ScratchFile] = ScratchFile
+    log_file: Worker = Inline()
 
 
 class _Threads:
     """The threads that an agent has with or without a data directory; see L{Stores}."""
 
     def __init__(self, reactor: IReactor) -> None:
-        self._clock = reactor
+        self._reactor = reactor
+        self._of_destinations: WeakSet[Worker] = WeakSet()
         self.signing = DiskThread(reactor, "signing")
-        self.archives = DiskThread(reactor, "archives")
         self.files = DiskThread(reactor, "agent files")
         self.configuration = DiskThread(reactor, "configuration")
-        self.audit = DiskThread(reactor, "audit")
+        self.log_file = self.for_destination("log_file")
         self.plugins = DiskThread(reactor, "plugins")
         self.cache = DiskThread(reactor, "cache")
         self.scratch = DiskThread(reactor, "scratch files")
 
+    def for_destination(self, name: str) -> Worker:
+        """Return a new thread for a destination outside of the data directory."""
+        thread = DiskThread(self._reactor, f"destination {name}")
+        self._of_destinations.add(thread)
+        return thread
+
     async def close_file_threads(self) -> None:
         """Close all but C{signing}. Only C{files} must finish its work; the others' storage may not respond."""
-        for thread in (self.archives, self.configuration, self.audit, self.plugins, self.cache, self.scratch):
-            with suppress(DeferredTimeout):
-                await thread.close().addTimeout(ARCHIVES_SECONDS, self._clock)
+        threads = (*self._of_destinations, self.configuration, self.plugins, self.cache, self.scratch)
+        closing = [thread.close().addTimeout(SIDE_WORK_SECONDS, self._reactor) for thread in threads]
+        await DeferredList(closing, consumeErrors=True)
         await self.files.close()
 
 
@@ -141,14 +150,15 @@ def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: 
         threads.signing,
         lambda: Deferred.fromCoroutine(close()),
         kv_events=MemoryLogStore(MemoryDisk(reactor)) if kv_events else None,
-        archives=threads.archives,
-        verify_archive=verify_in_child,
+        archives=threads.for_destination,
+        verify_archive=TrialRestores().verify,
         files=threads.files,
         configuration=threads.configuration,
-        audit=threads.audit,
+        audit=threads.for_destination,
         plugins=threads.plugins,
         raft_files=FilesInMemory(disk.raft_files),
         new_scratch_file=partial(ScratchFile, threads.scratch),
+        log_file=threads.log_file,
     )
 
 
@@ -221,11 +231,11 @@ def on_disk(
         recovery,
         raft.publish_metrics,
         history,
-        threads.archives,
-        verify_in_child,
+        threads.for_destination,
+        TrialRestores().verify,
         threads.files,
         threads.configuration,
-        threads.audit,
+        threads.for_destination,
         vote_thread,
         threads.plugins,
         CacheDirectory(str(directory.cache), Files(), threads.cache) if uses_cache else None,
@@ -233,6 +243,7 @@ def on_disk(
         data_directory=directory.path,
         raft_files=FilesInDirectory(str(directory.raft)),
         new_scratch_file=partial(ScratchFile, threads.scratch, str(directory.path)),
+        log_file=threads.log_file,
     )
 
 

@@ -1,7 +1,8 @@
 """
 A bucket of Amazon S3, or of a storage that is compatible with it.
 
-The library botocore finds the credentials as AWS's tools do, unless they are configured.
+The library botocore finds the credentials as AWS's tools do, unless they are configured. It looks for them again
+after one of AWS's files has changed, and after each failure.
 
 Source: Amazon's S3 API reference.
 """
@@ -13,12 +14,13 @@ import os
 import tempfile
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
-from functools import cached_property
-from typing import TYPE_CHECKING
+from contextlib import closing, contextmanager, suppress
+from typing import TYPE_CHECKING, BinaryIO
 
-from txconsul.agent.snapshots.storage import StorageFailed
+from txconsul.agent.aws_session import AwsSession
+from txconsul.agent.snapshots.storage import StorageFailed, check_directory
 from txconsul.configuration.sections.snapshot_agent import S3Storage
+from txconsul.net.http.proxy_settings import without_password
 
 if TYPE_CHECKING:
     from botocore.client import BaseClient
@@ -39,27 +41,23 @@ class Bucket:
         @raise StorageFailed: botocore is missing, or a setting is missing or invalid.
         """
         try:
-            from botocore.session import Session
+            import botocore.session  # noqa: F401
         except ImportError:
-            raise StorageFailed(
-                "S3 needs the library botocore, which txconsul's extra 'aws' installs: pip install 'txconsul[aws]'"
-            ) from None
+            raise StorageFailed("S3 needs the library botocore: pip install botocore") from None
         if settings.s3_endpoint and not settings.s3_endpoint.lower().startswith(("http://", "https://")):
-            raise StorageFailed(f"s3_endpoint {settings.s3_endpoint} must begin with https:// or http://")
+            raise StorageFailed(
+                f"s3_endpoint {without_password(settings.s3_endpoint)} must begin with https:// or http://"
+            )
         self._settings = settings
         self._has_versions = False
-        self._session = Session()
-        # Some compatible storages refuse the checksums that newer releases of botocore add. All accept Content-MD5.
-        for name in ("request_checksum_calculation", "response_checksum_validation"):
-            self._session.set_config_variable(name, "when_required")
-        self._region = (
-            settings.s3_region or os.environ.get("AWS_REGION") or self._session.get_config_variable("region") or ""
-        )
+        self._credentials = (settings.secret_access_key, settings.session_token)
+        #: The latest session, and its client until a request fails.
+        self._session: AwsSession | None = None
+        self._client: BaseClient | None = None
+        self._region = settings.s3_region or os.environ.get("AWS_REGION") or self._region_of_files()
         if not self._region:
             raise StorageFailed("the region is missing: set s3_region, AWS_REGION, or region in ~/.aws/config")
-        if scratch_path and not os.path.isdir(scratch_path):
-            raise StorageFailed(f"local_scratch_path {scratch_path} is no directory")
-        self._scratch = scratch_path or None
+        self.scratch = scratch_path or None
         self._prefix = f"{settings.s3_key_prefix.strip('/')}/".lstrip("/")
         self.location = f"s3://{settings.s3_bucket}/{self._prefix}"
         self._encryption: dict[str, str] = {}
@@ -70,11 +68,21 @@ class Bucket:
         elif settings.s3_server_side_encryption:
             self._encryption["ServerSideEncryption"] = "AES256"
 
-    @cached_property
-    def _client(self) -> BaseClient:
-        from botocore.config import Config
+    def _region_of_files(self) -> str:
+        with closing(AwsSession(self._credentials)) as session, self._errors_of(session):
+            return session.library.get_config_variable("region") or ""
 
+    def _new_client(self, session: AwsSession) -> BaseClient:
+        from botocore.config import Config
+        from botocore.exceptions import NoCredentialsError
+
+        session.trust_system()
+        # Some compatible storages refuse the checksums that newer releases of botocore add. All accept Content-MD5.
+        for name in ("request_checksum_calculation", "response_checksum_validation"):
+            session.library.set_config_variable(name, "when_required")
         settings = self._settings
+        if not settings.access_key_id and session.library.get_credentials() is None:
+            raise NoCredentialsError()
         config = Config(
             connect_timeout=_CONNECT_SECONDS,
             read_timeout=_READ_SECONDS,
@@ -82,7 +90,7 @@ class Bucket:
             defaults_mode="legacy",  # the mode "auto" asks a metadata address for the region
             s3={"addressing_style": "path" if settings.s3_force_path_style else "auto"},
         )
-        return self._session.create_client(
+        return session.library.create_client(
             "s3",
             region_name=self._region,
             endpoint_url=settings.s3_endpoint or None,
@@ -92,20 +100,59 @@ class Bucket:
             config=config,
         )
 
+    def _connect(self) -> None:
+        """Replace the session and the client by ones with the present credentials. After an error, both stay."""
+        session = AwsSession(self._credentials, self._session)
+        try:
+            with self._errors_of(session):
+                client = self._new_client(session)
+        except BaseException:
+            session.close()
+            raise
+        self._disconnect()
+        self._session, self._client = session, client
+
+    def _disconnect(self) -> None:
+        if self._session is not None and self._client is not None:
+            self._client.close()
+            self._session.close()
+        self._client = None
+
     @contextmanager
     def _use_client(self) -> Iterator[BaseClient]:
-        """Provide the S3 client, and convert its errors to L{StorageFailed}."""
-        from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
+        """Provide an S3 client with the present credentials, and convert its errors to L{StorageFailed}."""
+        if self._session is None or self._client is None:
+            self._connect()
+        elif self._session.is_outdated():
+            with suppress(StorageFailed):  # the file may be half written, and the former key may still work
+                self._connect()
+        assert self._session is not None
+        try:
+            with self._errors_of(self._session):
+                yield self._client
+        except StorageFailed:
+            self._disconnect()
+            raise
+
+    @contextmanager
+    def _errors_of(self, session: AwsSession) -> Iterator[None]:
+        """Convert the library's errors to L{StorageFailed}, without credentials. Those of local files stay."""
+        from botocore.exceptions import BotoCoreError
 
         try:
-            yield self._client
-        except (BotoCoreError, ClientError, ValueError) as error:  # the last is for an invalid URL
-            if isinstance(error, NoCredentialsError):  # a client looks for them only when it is made
-                vars(self).pop("_client", None)
-            raise StorageFailed(f"bucket {self._settings.s3_bucket}: {error}") from error
+            yield
+        except Exception as error:  # the library also lets errors of its parsers and of Python's HTTP client pass
+            if isinstance(error, OSError) and not isinstance(error, BotoCoreError):
+                raise
+            raise StorageFailed(f"bucket {self._settings.s3_bucket}: {session.describe(error)}") from None
 
     def _location_of(self, name: str) -> dict[str, str]:
         return {"Bucket": self._settings.s3_bucket, "Key": self._prefix + name}
+
+    def check(self) -> None:
+        """See L{Storage<txconsul.agent.snapshots.storage.Storage>}."""
+        if self.scratch:
+            check_directory(self.scratch)
 
     def sizes(self) -> Mapping[str, int]:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}. Only of objects directly below the prefix."""
@@ -122,7 +169,7 @@ class Bucket:
     def put(self, name: str, pieces: Iterable[bytes]) -> None:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}. S3 wants to know the size first."""
         checksum = hashlib.md5(usedforsecurity=False)  # a bucket with Object Lock refuses an object without one
-        with tempfile.TemporaryFile(dir=self._scratch) as file:
+        with tempfile.TemporaryFile(dir=self.scratch) as file:
             for piece in pieces:
                 file.write(piece)
                 checksum.update(piece)
@@ -136,14 +183,15 @@ class Bucket:
                 )
 
     @contextmanager
-    def read(self, name: str) -> Iterator[str]:
+    def read(self, name: str) -> Iterator[BinaryIO]:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}."""
-        with tempfile.NamedTemporaryFile(dir=self._scratch, prefix="txconsul-") as file:
+        with tempfile.TemporaryFile(dir=self.scratch) as file:
             with self._use_client() as client:
                 for piece in client.get_object(**self._location_of(name))["Body"].iter_chunks(_PIECE_BYTES):
                     file.write(piece)
             file.flush()
-            yield file.name
+            file.seek(0)
+            yield file
 
     def rename(self, old: str, new: str) -> None:
         """See L{Storage<txconsul.agent.snapshots.storage.Storage>}."""

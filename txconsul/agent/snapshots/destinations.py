@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from txconsul.agent.snapshots.storage import Directory, Storage
+from txconsul.agent.snapshots.storage import Directory, Storage, StorageFailed, check_directory
 from txconsul.configuration.sections.snapshot_agent import SnapshotAgent
 
 
 def storages_of(settings: SnapshotAgent) -> list[Storage]:
     """
-    The configured storages. Nothing is sent or written yet.
+    The configured storages. No destination is accessed yet.
 
-    @raise StorageFailed: one cannot be used on this machine.
+    @raise StorageFailed: a setting is invalid, or a library is missing.
     """
     if not settings.interval:
         return []
@@ -20,3 +20,15 @@ def storages_of(settings: SnapshotAgent) -> list[Storage]:
 
         storages += [Bucket(bucket, settings.scratch_path) for bucket in settings.buckets]
     return storages
+
+
+def problems_of(settings: SnapshotAgent) -> list[str]:
+    """Return why the configured directories cannot be written. This blocks while one of them hangs."""
+    scratch = [settings.scratch_path] if settings.scratch_path and settings.buckets else []
+    problems = []
+    for path in [*settings.directories, *scratch] if settings.interval else ():
+        try:
+            check_directory(path)
+        except StorageFailed as error:
+            problems.append(str(error))
+    return problems

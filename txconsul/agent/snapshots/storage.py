@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
-from typing import Protocol
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager
+from typing import BinaryIO, Protocol
 
 from txconsul.errors import TxconsulError
 from txconsul.storage.file_system import Files, write_all
@@ -23,9 +23,14 @@ class Storage(Protocol):
     They raise L{StorageFailed} or L{OSError}.
 
     @ivar location: its path or URL, for operators.
+    @ivar scratch: the directory for the temporary files of a trial restore; None for the system's.
     """
 
     location: str
+    scratch: str | None
+
+    def check(self) -> None:
+        """Raise L{StorageFailed} if a local directory that this storage needs cannot be written."""
 
     def sizes(self) -> Mapping[str, int]:
         """The names of all files, and their sizes in bytes."""
@@ -33,8 +38,8 @@ class Storage(Protocol):
     def put(self, name: str, pieces: Iterable[bytes]) -> None:
         """Store a new file durably."""
 
-    def read(self, name: str) -> AbstractContextManager[str]:
-        """Read a file back. The context has the path of a local file with its content."""
+    def read(self, name: str) -> AbstractContextManager[BinaryIO]:
+        """Read a file back. The context has an open local file with its content. A copy has no name on the disk."""
 
     def rename(self, old: str, new: str) -> None:
         """Rename a file. The new name appears at once, for the whole file."""
@@ -46,17 +51,26 @@ class Storage(Protocol):
         """Delete the remaining versions of deleted files. @param is_obsolete: selects these by their names."""
 
 
+def check_directory(path: str) -> None:
+    """Raise L{StorageFailed} unless this is a directory that the agent can write to."""
+    if not os.path.isdir(path):
+        raise StorageFailed(f"{path} is no directory, and the agent does not create it")
+    if not os.access(path, os.W_OK | os.X_OK):
+        raise StorageFailed(f"{path} is read-only, or this user may not write there")
+
+
 class Directory:
     """A directory. Files in it are readable only by their owner, since a snapshot has all tokens."""
 
     def __init__(self, path: str, files: Files | None = None) -> None:
-        """@raise StorageFailed: there is no such directory, or it cannot be written."""
+        """Name the directory without accessing it, since its disk may hang."""
         self._path = self.location = os.path.abspath(path)
+        self.scratch: str | None = self._path
         self._files = files or Files()
-        if not os.path.isdir(path):
-            raise StorageFailed(f"{path} is no directory: it must exist before the agent starts")
-        if not os.access(path, os.W_OK | os.X_OK):
-            raise StorageFailed(f"{path}: this user may not write there")
+
+    def check(self) -> None:
+        """See L{Storage}."""
+        check_directory(self._path)
 
     def sizes(self) -> Mapping[str, int]:
         """See L{Storage}."""
@@ -76,10 +90,9 @@ class Directory:
         finally:
             self._files.close(descriptor)
 
-    @contextmanager
-    def read(self, name: str) -> Iterator[str]:
+    def read(self, name: str) -> BinaryIO:
         """See L{Storage}."""
-        yield self._path_of(name)
+        return open(self._path_of(name), "rb")
 
     def rename(self, old: str, new: str) -> None:
         """See L{Storage}."""

@@ -49,7 +49,6 @@ def run(call: Call) -> int:
         from txconsul.agent.lifecycle.startup_validation import load_and_validate, validate_configuration
 
         configuration = validate_configuration(configuration, reactor)
-        file = log_file(configuration)
     except TxconsulError as error:
         call.print_error(f"==> {error}")
         return 1
@@ -57,7 +56,10 @@ def run(call: Call) -> int:
     from txconsul.agent.logs.formatting import start_logging
 
     monotonic(reactor)
-    change_log_level = start_logging(configuration.log.level, configuration.log.json, file, syslog(configuration))
+    file, to_syslog = log_file(configuration), syslog(configuration)
+    change_log_level, logs = start_logging(configuration.log.level, configuration.log.json, file, to_syslog)
+    if to_syslog is not None:
+        logs["syslog"] = to_syslog
     status = [0]
 
     def stop_failed(reason: object) -> None:
@@ -65,9 +67,8 @@ def run(call: Call) -> int:
         stop_once(reactor)
 
     try:
-        agent = assemble(
-            configuration, reactor, stop_failed, partial(load_and_validate, flags, reactor), change_log_level, early
-        )
+        reread = partial(load_and_validate, flags, reactor)
+        agent = assemble(configuration, reactor, stop_failed, reread, change_log_level, early, logs=logs)
     except (TxconsulError, OSError) as error:
         call.print_error(f"==> {explain_error(error)}")
         return 1
