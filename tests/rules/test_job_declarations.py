@@ -28,12 +28,13 @@ LOOPS_WITHOUT_JOB = {
         agent.mesh.peer_queries agent.mesh.prepared_queries agent.mesh.update_rate agent.mesh.xds_stream agent.requests
         agent.server.native_tls agent.streaming agent.tokens consensus.applier consensus.leadership_transfer
         consensus.proposals leader.mesh.concurrency_limit leader.mesh.leaf_signing leader.peering.tokens
-        leader.secure.redemption providers.oidc.exchange_queue
+        leader.secure.redemption providers.kubernetes providers.oidc.exchange_queue
     """,
     "it is a step of a job that another module reports": """
         agent.joining.discovery agent.monitoring.telemetry agent.pools.join_addresses agent.stored.items
         agent.stored.lazy_writes agent.stored.responses leader.kv.replication providers.plugin_calls providers.statsd
-        providers.vault.authority agent.secure.server_calls leader.autopilot_zones
+        providers.vault.authority agent.secure.server_calls leader.autopilot_zones agent.destination_worker
+        agent.joining.entry_lookups
     """,
     "the doctor reports a full disk and a missing leader": "agent.server.server consensus.disk_writes",
     "it runs once, when the agent stops": "agent.lifecycle.graceful_leave agent.server.server_leave",

@@ -125,11 +125,9 @@ class RetryJoinTests(SynchronousTestCase):
         self.answer = Deferred()
         for addresses in (("10.0.0.1",), ("exec=z", "exec=y", "10.0.0.1")):
             self.found = {"exec=z": Deferred(lambda waiting: waiting.errback(CannotDiscover("broken off")))}
-            self.asked.clear()
             service = self.start(*addresses)
             service.stopService()
             self.assertEqual(service.joined, False)
-            self.assertNotIn("exec=y", self.asked)
         self.answer = 0
         service = self.start("10.0.0.1")
         service.stopService()

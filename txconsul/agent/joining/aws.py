@@ -21,9 +21,11 @@ from twisted.logger import Logger
 from twisted.plugin import IPlugin
 from zope.interface import implementer
 
+from txconsul.agent.aws_session import AwsSession
 from txconsul.agent.joining.provider_plugins import in_thread
 from txconsul.interfaces import IAddressProvider, INetwork
 from txconsul.language.go.strconv import parse_bool
+from txconsul.net.http.proxy_settings import without_password
 
 if TYPE_CHECKING:
     from botocore.client import BaseClient
@@ -56,10 +58,10 @@ class AwsProvider:
             raise ValueError("tag_key is missing")
         endpoint = settings.get("endpoint", "")
         if endpoint and not endpoint.lower().startswith(("http://", "https://")):
-            raise ValueError(f"endpoint {endpoint} must begin with https:// or http://")
+            raise ValueError(f"endpoint {without_password(endpoint)} must begin with https:// or http://")
         service = _read_choice(settings, "service", ("ec2", "ecs"))
         address_type = _read_choice(settings, "addr_type", _ADDRESS_TYPES if service == "ec2" else _ADDRESS_TYPES[:1])
-        return in_thread(network, lambda: _find_addresses(service, address_type, settings))
+        return in_thread(network, settings, lambda: _find_addresses(service, address_type, settings))
 
 
 def _read_choice(settings: Mapping[str, str], key: str, choices: Sequence[str]) -> str:
@@ -78,20 +80,26 @@ def _read_choice(settings: Mapping[str, str], key: str, choices: Sequence[str]) 
 
 
 def _find_addresses(service: str, address_type: str, settings: Mapping[str, str]) -> list[str]:
-    with closing(_client(service, settings)) as client:
-        if service == "ecs":
-            return list(_task_addresses(client, settings))
-        return list(_instance_addresses(client, address_type, settings))
-
-
-def _client(service: str, settings: Mapping[str, str]) -> BaseClient:
-    """Return botocore's client. Nothing is sent yet, unless the credentials need a request."""
     try:
-        from botocore.config import Config
-        from botocore.session import Session
+        session = AwsSession([settings.get("secret_access_key", ""), settings.get("session_token", "")])
     except ImportError:
         raise ValueError("the library botocore is missing: pip install botocore") from None
-    session = Session()
+    try:
+        session.trust_system()
+        with closing(_client(session.library, service, settings)) as client:
+            if service == "ecs":
+                return list(_task_addresses(client, settings))
+            return list(_instance_addresses(client, address_type, settings))
+    except Exception as error:  # any error of the library may quote a credential
+        raise ValueError(session.describe(error)) from None
+    finally:
+        session.close()
+
+
+def _client(session: Session, service: str, settings: Mapping[str, str]) -> BaseClient:
+    """Return botocore's client. Nothing is sent yet, unless the credentials need a request."""
+    from botocore.config import Config
+
     region = settings.get("region") or os.environ.get("AWS_REGION") or session.get_config_variable("region")
     has_role = _uses_instance_role(settings)
     if not region and has_role:

@@ -7,25 +7,30 @@ Source: the documentation of Consul's cloud auto-join, and of go-discover.
 from __future__ import annotations
 
 import json
-import os
 import ssl
+import time
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from twisted.plugin import IPlugin
 from zope.interface import implementer
 
+from txconsul.agent.joining.kubeconfig import ClusterAccess, find_access
 from txconsul.agent.joining.provider_plugins import in_thread
 from txconsul.interfaces import IAddressProvider, INetwork
+from txconsul.language.credentials import hide_credentials
 from txconsul.language.go.strconv import parse_bool
 from txconsul.language.host_port import join_address
+from txconsul.net.http.retry_after import pause_before_repeat
 
 if TYPE_CHECKING:
-    from kubernetes.client import ApiException, Configuration
+    from kubernetes.client import ApiClient, ApiException, Configuration
     from twisted.internet.defer import Deferred
 
 #: Timeouts to connect and to read, in seconds.
 _TIMEOUTS = (5, 20)
+#: For so many seconds, a request that a busy API server refuses is repeated.
+_REPEAT_SECONDS = 30.0
 #: The annotation of a pod with the name or number of the port to join.
 _PORT_ANNOTATION = "consul.hashicorp.com/auto-join-port"
 
@@ -43,21 +48,36 @@ class KubernetesProvider:
             host_network = parse_bool(text)
         except ValueError:
             raise ValueError(f"host_network must be true or false, not {text}") from None
-        return in_thread(network, lambda: addresses_of(_list_pods(settings), host_network))
+        return in_thread(network, settings, lambda: addresses_of(_list_pods(settings), host_network))
 
 
 def _list_pods(settings: Mapping[str, str]) -> list[dict[str, object]]:
     """Ask the API server for the pods that match the selectors."""
     try:
         from kubernetes import client
-        from urllib3.exceptions import HTTPError
     except ImportError:
         raise ValueError("the library kubernetes is missing: pip install kubernetes") from None
+    access = find_access(settings.get("kubeconfig", ""))
     configuration = client.Configuration()
     configuration.retries = False
-    _configure(configuration, settings.get("kubeconfig", ""))
-    with client.ApiClient(configuration) as connection:
-        connection.rest_client.pool_manager.connection_pool_kw["ssl_context"] = _tls_context(configuration)
+    try:
+        _configure(configuration, access)
+        with client.ApiClient(configuration) as connection:
+            connection.rest_client.pool_manager.connection_pool_kw["ssl_context"] = _tls_context(configuration)
+            pods: list[dict[str, object]] = json.loads(_request_pods(connection, settings)).get("items") or []
+            return pods
+    except Exception as error:  # any error of the library may quote a credential
+        reason = _reason(error) if isinstance(error, client.ApiException) else str(error) or type(error).__name__
+        sent = [header.partition(" ")[2] for header in configuration.api_key.values()]
+        raise ValueError(f"error listing pods: {hide_credentials(reason, access.credentials() + sent)}") from None
+
+
+def _request_pods(connection: ApiClient, settings: Mapping[str, str]) -> bytes:
+    """Return the body of the list of pods. The request is repeated when a busy API server asks for that."""
+    from kubernetes import client
+
+    end, repeats = time.monotonic() + _REPEAT_SECONDS, 0
+    while True:
         try:
             response: Any = client.CoreV1Api(connection).list_namespaced_pod(
                 settings.get("namespace") or "default",
@@ -66,12 +86,15 @@ def _list_pods(settings: Mapping[str, str]) -> list[dict[str, object]]:
                 _preload_content=False,
                 _request_timeout=_TIMEOUTS,
             )
+            return bytes(response.data)
         except client.ApiException as error:
-            raise ValueError(f"error listing pods: {_reason(error)}") from None
-        except HTTPError as error:
-            raise ValueError(f"error listing pods: {error}") from None
-        pods: list[dict[str, object]] = json.loads(response.data).get("items") or []
-        return pods
+            headers = {name.lower(): value for name, value in (error.headers or {}).items()}
+            left = end - time.monotonic()
+            pause = pause_before_repeat(error.status or 0, headers.get("retry-after", ""), repeats, left)
+            if pause is None:
+                raise
+        time.sleep(pause)
+        repeats += 1
 
 
 def _tls_context(configuration: Configuration) -> ssl.SSLContext:
@@ -96,28 +119,11 @@ def _reason(error: ApiException) -> str:
         return f"{error.status or ''} {error.reason}"
 
 
-def _configure(configuration: Configuration, path: str) -> None:
-    """Take the server and the credentials from a kubeconfig file, else from the pod that this agent runs in."""
-    from kubernetes.config import ConfigException, load_incluster_config
-    from kubernetes.config.kube_config import KubeConfigLoader, KubeConfigMerger
-    from yaml import YAMLError
+def _configure(configuration: Configuration, access: ClusterAccess) -> None:
+    """Give the library the server and the credentials."""
+    from kubernetes.config.kube_config import KubeConfigLoader
 
-    kubeconfig = path or os.environ.get("KUBECONFIG") or os.path.join("~", ".kube", "config")
-    try:
-        merged = KubeConfigMerger(kubeconfig)
-        if merged.config is None:
-            raise ConfigException("there is no such file")
-        loader = KubeConfigLoader(merged.config, get_google_credentials=_no_google_credentials)
-        loader.load_and_set(configuration)
-    except (ConfigException, OSError, YAMLError) as error:
-        if path:
-            raise ValueError(f"error loading kubeconfig {path}: {error}") from None
-        try:
-            load_incluster_config(client_configuration=configuration)
-        except ConfigException as other:
-            raise ValueError(
-                f"error loading kubeconfig {kubeconfig}: {error}; error loading in-cluster config: {other}"
-            ) from None
+    KubeConfigLoader(access.as_kubeconfig(), get_google_credentials=_no_google_credentials).load_and_set(configuration)
 
 
 def _no_google_credentials() -> None:

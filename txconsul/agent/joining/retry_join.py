@@ -20,7 +20,8 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
-from txconsul.agent.joining.discovery import CannotDiscover, is_discovered, redact_entry
+from txconsul.agent.joining.discovery import redact_entry
+from txconsul.agent.joining.entry_lookups import EntryLookups
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
 from txconsul.errors import TxconsulError, Unavailable
@@ -214,30 +215,17 @@ class RetryJoin(Service):
             interval=format_duration(int(pause * SECOND)),
         )
 
+    def _report_hang(self, error: str) -> None:
+        """Report a lookup that hangs, unless the agent has found the servers without it."""
+        if self._is_searching and not self._is_found():
+            self._job.failed(error, lasting=True)
+
     async def _join_once(self) -> int:
         """Find the addresses, and join."""
-        addresses: list[str] = []
-        for entry in self._settings.addresses:
-            if not is_discovered(entry):
-                addresses.append(entry)
-                continue
-            try:
-                discovered = await self._find(entry)
-            except CannotDiscover as error:
-                if not self.running:  # cancelled
-                    raise
-                self._log.error(
-                    "Cannot find the addresses of an entry entry={entry}: {error}",
-                    entry=redact_entry(entry),
-                    error=error,
-                )
-                continue
-            addresses += discovered
-            self._log.info(
-                "Found the addresses of an entry entry={entry} addresses={found}",
-                entry=redact_entry(entry),
-                found=" ".join(discovered) or "none",
-            )
+        lookups = EntryLookups(self._settings.addresses, self._find, self._join, self._clock, self._report_hang)
+        addresses = await lookups.addresses()
+        if lookups.failed and not addresses:
+            raise NoServers(f"{NoServers.text}: the lookup by {', '.join(lookups.failed)} has failed")
         if not addresses:
             raise NoServers
         return await self._join(addresses)
