@@ -170,7 +170,7 @@ class CredentialsTests(FoundedTestCase):
 
     def apply(self, cluster, token="", servers=()):
         certificate = self.agent.credentials.certificate
-        self.result(self.agent.apply(credentials_for(cluster, SERVER, certificate, "other", token, token, servers)))
+        self.agent.apply(credentials_for(cluster, SERVER, certificate, "other", token, token, servers))
 
     def copy(self, cluster, *servers):
         self.result(self.agent.copy_state(ServerCopy(cluster=cluster, servers=servers)))
@@ -186,7 +186,7 @@ class CredentialsTests(FoundedTestCase):
 
     def test_olderServer(self):
         """An agent goes on reporting its presence after a renewal by a server that does not know of that."""
-        self.result(self.agent.apply(replace(self.agent.credentials, take_over_after=60.0)))
+        self.agent.apply(replace(self.agent.credentials, take_over_after=60.0))
         self.apply(self.second)
         self.assertEqual(self.agent.credentials.take_over_after, 60.0)
 
@@ -261,9 +261,9 @@ class CredentialsTests(FoundedTestCase):
 
     def test_unchanged(self):
         """An unchanged file is not written again. A certificate has no wildcard address."""
-        self.result(self.agent.change())
+        self.result(self.agent.store())
         self.files.clear()
-        self.result(self.agent.change())
+        self.result(self.agent.store())
         names = self.agent.certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         addresses = [*map(str, names.get_values_for_type(x509.IPAddress))]
         self.assertEqual((self.files, addresses), ({}, ["127.0.0.1", "::1", "10.0.0.1"]))

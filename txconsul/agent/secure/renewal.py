@@ -9,6 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.destination_worker import HANG_SECONDS, HANGS
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.joining.server_search import HostPort
@@ -21,7 +22,7 @@ from txconsul.backoff import Backoff, spread_seconds
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import fingerprint, server_name
 from txconsul.driver import Alarm
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.addresses import parse
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
@@ -60,6 +61,8 @@ class CredentialsRenewal(Service):
     It asks the servers at the start, when the certificate needs a renewal, when a server announces newer roots or keys
     in its gossip tags, and when TLS with a server fails. It also asks while no other server is alive, since the gossip
     key may have changed. A server signs its own certificate instead, if it can.
+
+    The credentials are stored in the background, so no renewal waits for the disk.
 
     @ivar is_removed: whether a server has said that this agent was removed.
     """
@@ -101,6 +104,8 @@ class CredentialsRenewal(Service):
         self._last_error, self._logged_at = "", 0.0
         self._work: Deferred[None] | None = None
         self._joining: Deferred[None] | None = None
+        #: When the running write of the credentials began; None if there is none.
+        self._storing_since: float | None = None
         pools.listen(self._on_event)
 
     def startService(self) -> None:
@@ -218,7 +223,7 @@ class CredentialsRenewal(Service):
         elif self._next_attempt is None:
             self._next_attempt = now + self._spread()
         asks = self._next_attempt is not None and self._next_attempt <= now
-        if asks or not secured.is_stored or (secured.is_due and secured.can_sign) or self._moved_servers():
+        if asks or (secured.is_due and secured.can_sign) or self._moved_servers():
             self._work = in_background(self._renew(asks), _log, "The renewal of the agent's credentials failed")
             self._work.addCallback(lambda _: self._schedule())
         else:
@@ -227,7 +232,32 @@ class CredentialsRenewal(Service):
     def _schedule(self) -> None:
         now = self._clock.seconds()
         if self.running:
+            self._store_if_changed()
             self._alarm.set(min(now + CHECK_SECONDS, max(now + 0.01, self._next_attempt or now + CHECK_SECONDS)))
+
+    # ---- storing ----
+
+    def _store_if_changed(self) -> None:
+        now = self._clock.seconds()
+        if self._storing_since is None and not self._secured.is_stored:
+            self._storing_since = now
+            in_background(self._store(), _log, "Storing the agent's credentials failed")
+        elif self._storing_since is not None and now >= self._storing_since + HANG_SECONDS:
+            self._on_error(Unavailable(f"the newest ones are in use, but not stored, because the disk hangs: {HANGS}"))
+
+    async def _store(self) -> None:
+        secured = self._secured
+        try:
+            while self.running and not secured.is_stored:
+                self._storing_since = self._clock.seconds()
+                await secured.store()
+        except TxconsulError as error:
+            self._on_error(error)
+        else:
+            if not (self._is_outdated or self.is_removed):
+                self._on_success()
+        finally:
+            self._storing_since = None
 
     # ---- renewing ----
 
@@ -236,21 +266,24 @@ class CredentialsRenewal(Service):
         pause = RETRY.pause(self._attempts + 1, self._rng) + self._spread()
         self._job.started()
         try:
-            try:
-                await secured.remember_servers(self._moved_servers())
-            finally:  # also with a full disk
-                if asks:
-                    await self._ask_servers()
+            secured.remember_servers(self._moved_servers())
+            if asks:
+                self._store_if_changed()  # the servers may not respond for a long time
+                await self._ask_servers()
         except TxconsulError as error:
             if self._on_error(error):
                 pause = REFUSED_SECONDS
         else:
-            self._job.succeeded()
-            self._last_error = ""
+            if secured.is_stored:
+                self._on_success()
         finally:
             if asks:
                 self._attempts = 0 if secured.trust.version != version else self._attempts + 1
                 self._next_attempt = self._clock.seconds() + (pause if self._attempts else 0)
+
+    def _on_success(self) -> None:
+        self._job.succeeded()
+        self._last_error = ""
 
     def _on_error(self, error: TxconsulError) -> bool:
         """Report an error, and return whether it is final."""
@@ -283,10 +316,8 @@ class CredentialsRenewal(Service):
         response = await self._calls.first_response(await self._addresses(), request, expected)
         self._is_starting = False
         if response.credentials is not None:
-            try:
-                await secured.apply(response.credentials)
-            finally:
-                self._join()
+            secured.apply(response.credentials)
+            self._join()
 
     async def _addresses(self) -> list[str]:
         """The server ports to try: first those of alive servers with the newest version."""

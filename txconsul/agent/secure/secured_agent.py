@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from ipaddress import ip_address
 
 from cryptography import x509
@@ -28,6 +29,7 @@ from txconsul.connect.agents_authority import (
     sign_agent,
 )
 from txconsul.connect.certificate_parsing import extension, read_certificate
+from txconsul.errors import DiskFailed, DiskFull
 from txconsul.records.secure.cluster import SERVER, Founding, PublicAuthority, ServerAddresses, ServerCopy, encode
 from txconsul.records.secure.setup import Credentials
 from txconsul.rpc.setup.messages import SetupIdentity
@@ -44,9 +46,8 @@ class SecuredAgent:
     """
     Holds a secured agent's key, certificate and tokens, and stores their changes in the file C{secure/agent.json}.
 
-    Changes are made one at a time. Each change is stored, and then used. If a change cannot be stored, the agent uses
-    it anyway, so that a full disk cannot make the certificate expire. The method that made the change then raises the
-    disk's error.
+    Each change is used at once, and stored afterwards. So a disk that is full or hangs can neither make the certificate
+    expire nor keep a new gossip key from the agent.
 
     @ivar file: the present content of C{secure/agent.json}.
     @ivar certificate: the parsed certificate of L{credentials}.
@@ -148,8 +149,8 @@ class SecuredAgent:
 
     # ---- changes ----
 
-    async def apply(self, credentials: Credentials) -> None:
-        """Store and use the credentials that a server has sent, unless they are older than the present credentials."""
+    def apply(self, credentials: Credentials) -> None:
+        """Use the credentials that a server has sent, unless they are older than the present ones. See L{store}."""
 
         def update(file: AgentFile) -> AgentFile:
             old, new = self.credentials, credentials
@@ -163,7 +164,7 @@ class SecuredAgent:
                 new = replace(new, primary_datacenter=old.primary_datacenter)
             return replace(file, credentials=replace(new, servers=_merged(new.servers, old.servers)))
 
-        await self.change(update)
+        self._use(update)
 
     async def copy_state(self, copy: ServerCopy) -> None:
         """
@@ -193,12 +194,14 @@ class SecuredAgent:
             )
             return replace(file, server_copy=copy, credentials=new)
 
-        await self.change(update)
+        self._use(update)
+        if not self._lock.waiting:  # a write that waits will have this change too
+            await self.store()
 
-    async def remember_servers(self, servers: Iterable[ServerAddresses]) -> None:
-        """Store the addresses of servers in C{secure/agent.json}. The stored addresses of other servers are kept."""
+    def remember_servers(self, servers: Iterable[ServerAddresses]) -> None:
+        """Add the addresses of servers to the credentials, and keep those of other servers. See L{store}."""
         servers = tuple(servers)
-        await self.change(
+        self._use(
             lambda file: replace(
                 file, credentials=replace(self.credentials, servers=_merged(servers, self.credentials.servers))
             )
@@ -217,7 +220,8 @@ class SecuredAgent:
             await self._stores.files.run(files.write, MANAGEMENT_TOKEN_FILE, f"{founding.management_token}\n".encode())
         try:
             # Without this data, this server never again elects itself as the first leader.
-            await self.change(lambda file: replace(file, founding=None))
+            self._use(lambda file: replace(file, founding=None))
+            await self.store()
         finally:
             if self.file.founding is None and not self.has_cluster.called:
                 self._log_next_steps()
@@ -244,33 +248,40 @@ class SecuredAgent:
             " Then start it with -invitation-file invitation"
         )
 
-    async def change(self, update: Callable[[AgentFile], AgentFile] = lambda file: file) -> None:
+    def _use(self, update: Callable[[AgentFile], AgentFile]) -> None:
         """
-        Change the file C{secure/agent.json}, which has this agent's credentials. A server also signs a new certificate
-        for itself, if it needs one.
+        Change L{file}. A server also signs a new certificate for itself, if it needs one.
 
         If the credentials change, the functions that were registered with L{listen} are called.
 
         @param update: takes the file's present content, and returns its new content.
         """
-        async with self._lock:
-            old, new = self.file, self._with_own_certificate(update(self.file))
-            if new == old and self.is_stored:
-                return
-            self.is_stored = False
-            try:
-                await self._stores.files.run(self._write, new)
-                self.is_stored = True
-            finally:
-                self._set(new)
-                if new.credentials != old.credentials:
-                    self.trust.update(self.credentials)
-                    for listener in self._listeners:
-                        listener()
+        old, new = self.file, self._with_own_certificate(update(self.file))
+        if new == old:
+            return
+        self.is_stored = False
+        self._set(new)
+        if new.credentials != old.credentials:
+            self.trust.update(self.credentials)
+            for listener in self._listeners:
+                listener()
 
-    def flush(self) -> Deferred[object]:
-        """Return a Deferred that fires when all pending changes of C{secure/agent.json} are finished."""
-        return self._lock.run(lambda: None)
+    async def store(self) -> None:
+        """
+        Write L{file} to C{secure/agent.json} unless it is stored, after the earlier writes.
+
+        @raise TxconsulError: the disk is full, or has failed.
+        """
+        async with self._lock:
+            if not self.is_stored:
+                file = self.file
+                await self._stores.files.run(self._write, file)
+                self.is_stored = self.file is file
+
+    async def flush(self) -> None:
+        """Store the last changes, because the agent stops. The renewal has reported a disk that refuses them."""
+        with suppress(DiskFull, DiskFailed):
+            await self.store()
 
     def _write(self, file: AgentFile) -> None:
         files = self._stores.named_files

@@ -95,7 +95,7 @@ class SecuredStart:
         file = replace(file, credentials=replace(credentials, primary_datacenter=configuration.primary_datacenter))
         self.secured = SecuredAgent(file, configuration, stores, self._environment, is_new=is_new)
         try:
-            await self.secured.change()
+            await self.secured.store()
         except (DiskFull, DiskFailed):
             if is_new:  # otherwise the renewal tries again, and reports it
                 raise
