@@ -14,7 +14,7 @@ CHARACTERS_MAX = 4000
 _DISTINCT_CHARACTERS_MIN = 8
 #: Where errors have a credential that the caller may not know: a URL's password, and a header that Python refuses.
 _PLACES = (
-    re.compile(r"(://[^\s/:@]*:)\S*(?=@)"),
+    re.compile(r"(://[^\s/:@]*:)(?!\*\*\*@)\S*(?=@)"),
     re.compile(r"""(Invalid header value )b?(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")"""),
 )
 

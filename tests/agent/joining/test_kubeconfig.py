@@ -11,18 +11,9 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.joining.kubeconfigs import document
 from txconsul.agent.joining import kubeconfig
 from txconsul.agent.joining.kubeconfig import ClusterAccess, find_access
-
-
-def document(user: dict[str, Any], name: str = "one", **cluster: Any) -> dict[str, Any]:
-    """Return a kubeconfig with one context."""
-    return {
-        "current-context": name,
-        "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
-        "clusters": [{"name": name, "cluster": {"server": f"https://{name}", **cluster}}],
-        "users": [{"name": name, "user": user}],
-    }
 
 
 class KubeconfigCase(SynchronousTestCase):

@@ -35,6 +35,16 @@ class Received(NamedTuple):
     headers: dict[str, str]
 
 
+def refusing(suffix: str, status: int, message: str) -> Any:
+    """For L{MockVault.before}."""
+
+    def refuse(request: Received) -> None:
+        if request.path.endswith(suffix):
+            raise Refusal(status, message)
+
+    return refuse
+
+
 @dataclass
 class Engine:
     """@ivar issuers: certificates by ID. An issuer has the same ID as its key."""

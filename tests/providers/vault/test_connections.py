@@ -8,11 +8,12 @@ from unittest.mock import Mock
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault
-from tests.providers.vault.test_in_memory import VAULT, refusing
+from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault, refusing
 from txconsul.providers.vault.client import PAUSE_SECONDS, REQUEST_SECONDS, VaultClient
 from txconsul.providers.vault.settings import read_settings
 from txconsul.testing import MemoryCluster
+
+VAULT = {"Address": "http://vault:8200", "Token": ROOT_TOKEN, "RootPKIPath": "root", "IntermediatePKIPath": "dc1"}
 
 
 class ConnectionTests(SynchronousTestCase):

@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.job_statuses import statuses
 from tests.providers.vault.chains import verify
-from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault, Received, Refusal
+from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault, refusing
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, signing_key_id
 from txconsul.connect.spiffe import ServerID
 from txconsul.errors import ConfigurationError
@@ -27,16 +27,6 @@ from txconsul.testing.memory_agent import BEGAN_UTC
 CONFIGURATION = "/v1/connect/ca/configuration"
 VAULT = {"Address": "http://vault:8200", "Token": ROOT_TOKEN, "RootPKIPath": "root", "IntermediatePKIPath": "dc1"}
 APPROLE = {"Token": "", "AuthMethod": {"Type": "approle", "Params": {"role_id": "a-role", "secret_id": "a-secret"}}}
-
-
-def refusing(suffix: str, status: int, message: str) -> Any:
-    """For L{MockVault.before}."""
-
-    def refuse(request: Received) -> None:
-        if request.path.endswith(suffix):
-            raise Refusal(status, message)
-
-    return refuse
 
 
 class VaultCase(SynchronousTestCase):
