@@ -8,6 +8,7 @@ from unittest.mock import patch
 
 from twisted.internet import reactor
 from twisted.trial.unittest import TestCase
+from zope.interface import implementer
 from zope.interface.verify import verifyObject
 
 from tests.agent.local_agent import NoNetwork, NoPrograms
@@ -35,6 +36,21 @@ class InstalledTests(TestCase):
             with patch.dict(sys.modules, {**hidden, library: None}):
                 error = await self.assertFailure(find(entry), Exception)
             self.assertIn(f"the library {library} is missing: pip install {library}", str(error))
+
+    async def test_errorOfPlugin(self) -> None:
+        """The error of any provider has no secret of its settings."""
+
+        @implementer(IAddressProvider)
+        class Quoting:
+            name = "quoting"
+
+            def addresses(self, settings: Any, network: Any) -> None:
+                raise ValueError(" ".join(settings.values()))
+
+        network: Any = NoNetwork(reactor)
+        find = Discovery(network, NoPrograms().start, (Quoting(),)).find
+        error = await self.assertFailure(find("provider=quoting tag_key=role api_token=one"), Exception)
+        self.assertEqual(str(error), "discover-quoting: role [hidden]")
 
     def test_secrets(self) -> None:
         """Credentials are not logged."""

@@ -270,7 +270,7 @@ class EcsTests(CloudCase):
                     ]
                 }
 
-        self.patch(aws, "_client", lambda service, settings: Ecs())
+        self.patch(aws, "_client", lambda session, service, settings: Ecs())
         found = await self.find("provider=aws service=ecs addr_type=public_v4 tag_key=consul tag_value=server")
         self.assertEqual(found, [f"10.0.0.{number}" for number in range(0, 150, 10)])
         self.assertEqual([len(tasks) for tasks in described], [100, 50])
@@ -417,6 +417,4 @@ class KubernetesTests(CloudCase):
         self.assertIn("auth-provider gcp of the kubeconfig is not supported", await self.why(entry))
         with open(self.path, "w") as file:
             file.write("a: [\n")
-        self.assertIn(
-            f"error loading kubeconfig {self.path}: while parsing a flow node expected", await self.why(entry)
-        )
+        self.assertIn(f"{self.path} is not valid YAML in line 2", await self.why(entry))

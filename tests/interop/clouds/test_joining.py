@@ -13,3 +13,7 @@ class IsolatedTests(SynchronousTestCase):
     def test_cases(self) -> None:
         """They pass where no other machine can be reached."""
         run_isolated(self, "tests.interop.clouds.cloud_cases", "botocore", "kubernetes", "moto")
+
+    def test_libraries(self) -> None:
+        """So do the tests of C{library_cases}."""
+        run_isolated(self, "tests.interop.clouds.library_cases", "botocore", "kubernetes")

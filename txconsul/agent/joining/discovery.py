@@ -20,6 +20,7 @@ from txconsul.children import CannotStartProgram
 from txconsul.errors import Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
+from txconsul.language.credentials import hide_credentials
 from txconsul.plugins import PluginError
 from txconsul.system.files import unnamed_file
 
@@ -53,6 +54,12 @@ def redact_entry(text: str) -> str:
         return format_settings(without_secrets(parse_settings(text)))
     except BadAutoJoinSettings:
         return f"{_PROVIDER}..."
+
+
+def _credentials_in(settings: dict[str, str]) -> list[str]:
+    """Return the values of a provider's settings whose names are those of secrets. C{tag_key} is none."""
+    shown = without_secrets(settings)
+    return [value for key, value in settings.items() if shown[key] != value and key != "tag_key"]
 
 
 def is_discovered(text: str) -> bool:
@@ -104,8 +111,8 @@ class Discovery:
         except DeferredTimeout:
             raise CannotDiscover(f"discover-{name}: no response within {SECONDS_MAX:.0f} s") from None
         except Exception as error:  # a plugin may raise anything, and the agent continues without it
-            reason = " ".join(str(error).split()) or type(error).__name__
-            raise CannotDiscover(f"discover-{name}: {reason}") from error
+            reason = " ".join(hide_credentials(str(error), _credentials_in(settings)).split()) or type(error).__name__
+            raise CannotDiscover(f"discover-{name}: {reason}") from None
 
     async def _run_program(self, text: str) -> list[str]:
         """Return the addresses that the program of an C{exec=PROGRAM} entry prints."""
