@@ -123,7 +123,7 @@ class ProofTests(SynchronousTestCase):
 class LimitTests(SynchronousTestCase):
     """Trial restores whose processes are small programs. The archive of a trial is the text of its program."""
 
-    HANGS = "import signal; signal.pause()"
+    HANGS = "import os, signal; os.write(1, b'.'); signal.pause()"
     ADVANCES = "import os\nwhile True: os.write(1, b'.')"
     WORKS = """print('..{"index": 1, "records": 2, "keys": 3, "size": 4}')"""
 
@@ -177,6 +177,13 @@ class LimitTests(SynchronousTestCase):
         self.patch(archive_verification, "STALLED_SECONDS", 0.05)
         checks = [subprocess.TimeoutExpired("", 0, b"." * dots) for dots in range(1, 50)]
         process = Mock(communicate=Mock(side_effect=[*checks, None]))
+        self.assertEqual(self.restores._watch(process, Trial(Mock(), None, Event(), lambda: None)), "")
+
+    def test_slowStart(self) -> None:
+        """A process that has not begun its work is not killed for another one, which would start as slowly."""
+        self.patch(archive_verification, "BLOCKING_SECONDS", 0.05)
+        self.restores._waiting.add(Mock())
+        process = Mock(communicate=Mock(side_effect=[*[subprocess.TimeoutExpired("", 0)] * 50, None]))
         self.assertEqual(self.restores._watch(process, Trial(Mock(), None, Event(), lambda: None)), "")
 
     def test_noMemory(self) -> None:

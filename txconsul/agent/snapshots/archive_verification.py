@@ -196,7 +196,8 @@ class TrialRestores:
                 return "it is no longer needed"
             if seconds >= TRIAL_SECONDS:
                 return f"it took longer than {TRIAL_SECONDS:.0f} s"
-            if stalled >= (BLOCKING_SECONDS if self._waiting else STALLED_SECONDS):
+            # Until its first dot, the process only starts Python, which takes long on a busy machine.
+            if stalled >= (BLOCKING_SECONDS if self._waiting and dots else STALLED_SECONDS):
                 return f"it made no progress for {stalled:.0f} s; its disk may hang"
 
 
@@ -224,6 +225,7 @@ def main(scratch: str) -> int:
     be_killed_first()
     os.nice(_NICENESS)
     gc.disable()  # nothing becomes garbage before the end
+    _print_dot()
     signal.signal(signal.SIGPROF, _print_dot)
     signal.setitimer(signal.ITIMER_PROF, _DOT_SECONDS, _DOT_SECONDS)
     try:
