@@ -95,6 +95,7 @@ class _Kind:
     @ivar sent: the names in the latest response, removed ones first.
     @ivar retries: the names of rejected responses, in groups to send one after the other, starting with the last.
     @ivar refused: the resources that Envoy rejected, which are not sent again until the configuration changes.
+    @ivar unaccepted: the resources that were refused, until Envoy accepts or drops them. They stay during a retry.
     @ivar is_answered: whether there was a response.
     @ivar is_current: whether it is known that there is nothing to send.
     """
@@ -106,6 +107,7 @@ class _Kind:
         self.sent: list[str] = []
         self.retries: list[list[str]] = []
         self.refused: set[str] = set()
+        self.unaccepted: set[str] = set()
         self.is_answered = False
         self.is_current = False
 
@@ -117,6 +119,7 @@ class _Kind:
     def unsubscribe(self, names: Iterable[str]) -> None:
         """Stop sending these resources; Envoy drops them."""
         self.names.difference_update(names)
+        self.unaccepted.difference_update(names)
         self.forget(names)
 
     def forget(self, names: Iterable[str]) -> None:
@@ -213,8 +216,10 @@ class Deltas:
             kind.pending = ""
             if is_refusal:
                 self._on_rejection(url, kind)
-            elif url == CLUSTER and ROUTE in self._kinds:
-                self._kinds[ROUTE].retry_refused()  # with validate_clusters, they may have lacked these clusters
+            else:
+                kind.unaccepted.difference_update(kind.sent)
+                if url == CLUSTER and ROUTE in self._kinds:
+                    self._kinds[ROUTE].retry_refused()  # with validate_clusters, they may have lacked these clusters
         if url == SECRET:
             self.earlier_secrets = self.earlier_secrets.difference(request.resource_names_unsubscribe)
         kind.unsubscribe(request.resource_names_unsubscribe)
@@ -227,8 +232,8 @@ class Deltas:
         return reason
 
     def has_rejected(self) -> bool:
-        """Return whether Envoy has rejected a resource of the present configuration."""
-        return any(kind.refused for kind in self._kinds.values())
+        """Return whether Envoy has rejected a resource, and has not accepted it since."""
+        return any(kind.unaccepted for kind in self._kinds.values())
 
     def _on_rejection(self, url: str, kind: _Kind) -> None:
         """Envoy rejected the latest response."""
@@ -249,6 +254,7 @@ class Deltas:
                 self._there[url] = {other: kept for other, kept in self._there[url].items() if other != name}
             else:
                 kind.refused.add(name)
+                kind.unaccepted.add(name)
 
     def _replace_listener(self, rejected: Resource) -> bool:
         """Use a listener without its access logs, until it changes. Return False if it has none."""

@@ -329,7 +329,8 @@ class EntranceTests(MeshTestCase):
         self.cluster.advance(3)
         self.assertEqual(self.findings(self.client), [])
 
-    def test_rejectedConfiguration(self):
+    def connect_rejecting(self):
+        """Connect an Envoy that rejects all listeners. Return the patch that makes it do so."""
         self.start()
         self.sidecar()
         say = Envoy.say
@@ -338,10 +339,22 @@ class EntranceTests(MeshTestCase):
             is_rejected = url == LISTENER and "response_nonce" in fields
             say(envoy, url, **fields, **({"error_detail": {"message": "bad"}} if is_rejected else {}))
 
-        self.patch(Envoy, "say", reject)
+        rejecting = self.patch(Envoy, "say", reject)
         self.connect()
-        self.cluster.advance(3)
+        return rejecting
+
+    def test_rejectedConfiguration(self):
+        """The rejection is found, although each change makes the agent send the listener again."""
+        self.connect_rejecting()
+        self.repeat(lambda second: self.deny(f"source{second}"), 3)
         self.assertFound(self.client, "web-sidecar-proxy: Envoy has rejected")
+
+    def test_acceptedLater(self):
+        """The finding ends when Envoy accepts the listener."""
+        self.connect_rejecting().restore()
+        self.deny("source")
+        self.cluster.advance(6)
+        self.assertEqual(self.findings(self.client), [])
 
     def test_signing(self):
         """Requests of users fail, although the probe gets its certificate."""
