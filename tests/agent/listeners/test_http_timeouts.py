@@ -83,7 +83,7 @@ class TimeoutTests(SynchronousTestCase):
             protocol.transport.write(request)  # type: ignore[union-attr]
         waiting = b"GET /v1/catalog/services?index=9999&wait=30s HTTP/1.1\r\nHost: a\r\n\r\n"
         protocol.transport.write(waiting)  # type: ignore[union-attr]
-        cluster.advance(40)
+        cluster.advance(35)  # the response comes after 30 to 32 s
         self.assertEqual((protocol.data.count(b" 200 "), protocol.closed), (6, False))
         cluster.advance(9)
         self.assertTrue(protocol.closed)
