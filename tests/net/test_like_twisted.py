@@ -59,8 +59,31 @@ class HalfCloseable(End):
         self.events += ("write",)
 
 
+class Pieces:
+    """A push producer of L{MUCH}."""
+
+    def __init__(self, transport):
+        self.transport, self.left = transport, 100
+
+    def resumeProducing(self):
+        self.is_paused = False
+        while self.left and not self.is_paused:
+            self.left -= 1
+            self.transport.write(bytes(MUCH // 100))
+        if not self.left:
+            self.transport.unregisterProducer()
+
+    def pauseProducing(self):
+        self.is_paused = True
+
+    def stopProducing(self):
+        self.left = 0
+
+
 class CommonCases:
     """What holds with TLS too."""
+
+    timeout = 120
 
     def wrap(self, factory, is_client):
         return factory
@@ -80,6 +103,37 @@ class CommonCases:
         FileSender().beginFileTransfer(BytesIO(bytes(1_000_000)), near.transport)
         near.transport.loseConnection()
         self.assertEqual((await near.ended, await far.ended, far.size), (ConnectionDone, ConnectionDone, 1_000_000))
+
+    async def test_pausedProducer(self):
+        """A close lets a paused producer write the rest."""
+        near, far = await self.connect()
+
+        class Producer:
+            def pauseProducing(self): ...
+
+            def resumeProducing(self):
+                near.transport.write(b"rest")
+                near.transport.unregisterProducer()
+
+        near.transport.registerProducer(Producer(), True)
+        near.transport.write(bytes(MUCH))
+        near.transport.loseConnection()
+        self.assertEqual((await near.ended, await far.ended, far.size), (ConnectionDone, ConnectionDone, MUCH + 4))
+
+    async def test_producerPausedAgain(self):
+        """A close waits for as long as the producer is paused again."""
+        near, far = await self.connect()
+        near.transport.registerProducer(producer := Pieces(near.transport), True)
+        producer.resumeProducing()
+        near.transport.loseConnection()
+        self.assertEqual((await near.ended, await far.ended, far.size), (ConnectionDone, ConnectionDone, MUCH))
+
+    async def test_idleProducer(self):
+        """A close does not wait for a producer that is not paused."""
+        near, far = await self.connect()
+        near.transport.registerProducer(Pieces(near.transport), True)
+        near.transport.loseConnection()
+        self.assertEqual((await near.ended, await far.ended, far.size), (ConnectionDone, ConnectionDone, 0))
 
     async def test_abort(self):
         """The other side can tell an abort from a close."""
@@ -105,22 +159,6 @@ class TwistedTests(CommonCases, TestCase):
     def make_network(self):
         return ReactorNetwork(reactor)
 
-    async def test_pausedProducer(self):
-        """A close lets a paused producer write the rest."""
-        near, far = await self.connect()
-
-        class Producer:
-            def pauseProducing(self): ...
-
-            def resumeProducing(self):
-                near.transport.write(b"rest")
-                near.transport.unregisterProducer()
-
-        near.transport.registerProducer(Producer(), True)
-        near.transport.write(bytes(MUCH))
-        near.transport.loseConnection()
-        self.assertEqual((await near.ended, await far.ended, far.size), (ConnectionDone, ConnectionDone, MUCH + 4))
-
     async def test_noInputAfterClose(self):
         """A protocol that has closed its connection receives nothing more."""
         near, far = await self.connect()
@@ -135,6 +173,14 @@ class TwistedTests(CommonCases, TestCase):
 class DirectTests(TwistedTests):
     def make_network(self):
         return DirectNetwork(reactor)
+
+    async def test_producerAfterClose(self):
+        """A producer may begin in the turn of the close."""
+        near, far = await self.connect()
+        near.transport.registerProducer(producer := Pieces(near.transport), True)
+        near.transport.loseConnection()
+        producer.resumeProducing()
+        self.assertEqual((await near.ended, await far.ended, far.size), (ConnectionDone, ConnectionDone, MUCH))
 
 
 class TwistedTransportTests(TwistedTests):

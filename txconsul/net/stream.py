@@ -301,7 +301,15 @@ class Stream:
         if self._before_send is not None:
             self._before_send()
         self.disconnecting = True
-        if not (self._unsent or self._writing):
+        if self._writing:
+            return
+        if self._producer is not None:  # it may still write in this turn
+            self._writing = True
+            self._poller.change(self, self._reading, True)
+            if not self._sending:
+                self._sending = True
+                self._poller.send(self)
+        elif not self._unsent:
             self._close_soon(ConnectionDone())
 
     def loseWriteConnection(self) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import cast
+from typing import Any, cast
 
 from OpenSSL import SSL, crypto
 from twisted.internet.error import ConnectionDone, ConnectionLost
@@ -25,6 +25,7 @@ from twisted.internet.interfaces import (
     IProducer,
     IProtocol,
     IProtocolFactory,
+    IPushProducer,
     ITCPTransport,
     ITransport,
 )
@@ -57,7 +58,6 @@ class TLSTransport:
     """
 
     __slots__ = (
-        "_closes_after_producer",
         "_connection",
         "_creator",
         "_handshakes",
@@ -66,6 +66,7 @@ class TLSTransport:
         "_is_established",
         "_is_over",
         "_is_paused",
+        "_is_producer_paused",
         "_is_pulling",
         "_is_queued",
         "_producer",
@@ -77,6 +78,7 @@ class TLSTransport:
         "_size",
         "_stream",
         "_unsent",
+        "_waits_for_producer",
         "_write_ended",
         "disconnecting",
         "transport",
@@ -95,7 +97,7 @@ class TLSTransport:
         self._unsent: list[bytes] = []
         self._size = 0
         self._producer: IProducer | None = None
-        self._is_pulling = self._closes_after_producer = False
+        self._is_pulling = self._is_producer_paused = self._waits_for_producer = False
         self._reason: Failure | None = None
         self._has_begun = self._is_queued = self._is_paused = False  # during the handshake
         self._is_established = self._is_over = False
@@ -156,6 +158,8 @@ class TLSTransport:
             self._protocol.readConnectionLost()
         else:
             self.loseConnection()
+            if not self._is_pulling:  # a push producer may never end, and the peer has closed
+                self._stop_waiting()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         if self._reason is not None:
@@ -163,6 +167,7 @@ class TLSTransport:
         elif not self._read_ended and isinstance(reason.value, ConnectionDone):
             reason = Failure(ConnectionLost())  # only close_notify shows that nothing is missing
         self._is_over = self.disconnecting = True
+        self._waits_for_producer = False
         self._unsent, self._reason, self._producer = [], None, None
         protocol = self._protocol
         del self._protocol  # it refers to this object, as the application data may: break the cycles
@@ -232,8 +237,8 @@ class TLSTransport:
     # ---- writing ----
 
     def write(self, data: bytes) -> None:
-        """See L{ITransport}. Data is dropped once the connection is lost or closing."""
-        if self.disconnecting or self._write_ended or not data:
+        """See L{ITransport}. Data is dropped once the connection is lost, or closes without waiting for a producer."""
+        if (self.disconnecting and not self._waits_for_producer) or self._write_ended or not data:
             return
         self._unsent.append(data)
         self._size += len(data)
@@ -259,7 +264,8 @@ class TLSTransport:
                 return
         else:
             self._send_output()
-        if (self.disconnecting or self._write_ended) and not self._unsent and not self._is_over:
+        is_due = self._write_ended or (self.disconnecting and not self._waits_for_producer)
+        if is_due and not self._unsent and not self._is_over:
             self._send_close_notify()
 
     def _send_output(self) -> None:
@@ -271,18 +277,28 @@ class TLSTransport:
     def loseConnection(self) -> None:
         """
         See L{ITransport}. The peer closes first: to close here could reset the connection before it has read all.
-        A pull producer finishes before, but a push producer does not.
+        As with TCP, a pull producer finishes before, and a push producer for as long as it is paused again.
         """
         if self.disconnecting:
             return
-        if self._is_pulling:
-            self._closes_after_producer = True
-            return
         self.disconnecting = True
-        if self._is_established:
-            self._encrypt_unsent()
-        elif not self._unsent:
+        if not (self._is_established or self._unsent or self._is_pulling):
             self.abortConnection()
+            return
+        self._waits_for_producer = True
+        self._close_if_produced()
+
+    def _close_if_produced(self) -> None:
+        if self._producer is not None and not self._write_ended:
+            self._encrypt_unsent()  # this may pause it
+            if self._is_pulling or self._is_producer_paused:
+                return
+        self._stop_waiting()
+
+    def _stop_waiting(self) -> None:
+        if self._waits_for_producer:
+            self._waits_for_producer = False
+            self._encrypt_unsent()
 
     def loseWriteConnection(self) -> None:
         """Stop sending after what was written, and continue receiving."""
@@ -305,6 +321,7 @@ class TLSTransport:
         if self._is_over:
             return
         self._is_over = self.disconnecting = True
+        self._waits_for_producer = False
         if error is not None:
             self._reason = Failure(error.with_traceback(None))
         producer = self._producer
@@ -320,6 +337,7 @@ class TLSTransport:
     def abortConnection(self) -> None:
         """Close the connection at once; unsent data is lost."""
         self._is_over = self.disconnecting = True
+        self._waits_for_producer = False
         self.transport.abortConnection()
 
     # ---- producers ----
@@ -329,14 +347,13 @@ class TLSTransport:
             producer.stopProducing()
         else:
             self._producer, self._is_pulling = producer, not streaming
-            self.transport.registerProducer(producer, streaming)
+            self.transport.registerProducer(_WatchedProducer(producer, self) if streaming else producer, streaming)
 
     def unregisterProducer(self) -> None:
         if self._producer is not None:
-            self._producer, self._is_pulling = None, False
+            self._producer, self._is_pulling, self._is_producer_paused = None, False, False
             self.transport.unregisterProducer()
-            if self._closes_after_producer:
-                self.loseConnection()
+            self._stop_waiting()
 
     def pauseProducing(self) -> None:
         self.transport.pauseProducing()
@@ -379,6 +396,30 @@ class TLSTransport:
     def negotiatedProtocol(self) -> bytes | None:
         """The result of ALPN, if there is one."""
         return self._connection.get_alpn_proto_negotiated() or None
+
+
+@implementer(IPushProducer)
+class _WatchedProducer:
+    """Tells a L{TLSTransport} whether its push producer is paused, and so may have more to write."""
+
+    __slots__ = ("_producer", "_tls")
+
+    def __init__(self, producer: Any, tls: TLSTransport) -> None:
+        self._producer = producer
+        self._tls = tls
+
+    def pauseProducing(self) -> None:
+        self._tls._is_producer_paused = True
+        self._producer.pauseProducing()
+
+    def resumeProducing(self) -> None:
+        self._tls._is_producer_paused = False
+        self._producer.resumeProducing()
+        if self._tls._waits_for_producer:
+            self._tls._close_if_produced()
+
+    def stopProducing(self) -> None:
+        self._producer.stopProducing()
 
 
 @implementer(IProtocolFactory)
