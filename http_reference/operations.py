@@ -52,6 +52,7 @@ from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.mesh.intentions import ConnectAuthorization, ConnectAuthorizeRequest, Intention
+from txconsul.records.mesh.subscriptions import MeshSubscribeRequest
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest, AssignServiceManualVIPsResponse
 from txconsul.records.operator.autopilot import AutopilotConfiguration
 from txconsul.records.operator.datacenter_links import DatacenterLinks
@@ -464,6 +465,12 @@ OPERATIONS = {
             "Decides whether the owner of a certificate may connect to a service.",
             body=ConnectAuthorizeRequest,
             returns=ConnectAuthorization,
+        ),
+        Usage(
+            "POST txconsul/mesh/subscribe",
+            "Sends a Python program in the mesh its certificates, intentions and instances, and then each change.",
+            body=MeshSubscribeRequest,
+            returns=Media("application/x-ndjson"),
         ),
         Usage("GET connect/intentions", "Lists the intentions.", "filter"),
         Usage(

@@ -296,6 +296,7 @@ SAMPLES = [
         {"Target": "web", "ClientCertURI": "spiffe://a.consul/ns/default/dc/dc1/svc/db"},
         scope=Scope.DATACENTER,
     ),
+    Sample("POST", "txconsul/mesh/subscribe", {"Subscriptions": [{"Kind": "leaf", "Name": "web"}]}, None, Scope.AGENT),
     # ACLs
     Sample("PUT", "acl/bootstrap", status=403, scope=Scope.DATACENTER),
     *_lifecycle(_TOKEN, "acl/token", {"Description": "new"}),

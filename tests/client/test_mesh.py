@@ -3,66 +3,26 @@
 from __future__ import annotations
 
 from random import Random
-from types import SimpleNamespace
 
 from twisted.internet.defer import CancelledError
 from twisted.internet.endpoints import clientFromString, serverFromString
-from twisted.internet.error import CannotListenError, ConnectError
-from twisted.internet.protocol import Factory, Protocol
+from twisted.internet.error import CannotListenError
+from twisted.internet.protocol import Factory
 from twisted.internet.testing import MemoryReactorClock
-from twisted.logger import formatEvent, globalLogPublisher
 from twisted.protocols import amp
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
-from simulation.agents_tls import openssl_time
 from tests import slow
-from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
-from txconsul.client import Client, IMeshTransport, MeshClientEndpoint, MeshServerEndpoint
-from txconsul.client import endpoint as endpoints
+from tests.agent.cluster.memory_mesh import ACL
+from tests.client.mesh_programs import Greeter, ProgramsTestCase, Recorder
+from txconsul.client import IMeshTransport
 from txconsul.client.mesh.accepting import ADMISSION_SECONDS
-from txconsul.client.mesh.local_agent import ProxyAgent
 from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.proxy import BuiltinProxy
 from txconsul.proxy.registration import SelfRegistration
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
-from txconsul.testing import MemoryCluster
-from txconsul.testing.cache_disk import CacheDisk
-from txconsul.testing.memory_agent import BEGAN_UTC
-
-
-class Recorder(Protocol):
-    heard, is_lost = b"", False
-
-    def dataReceived(self, data):
-        self.heard += data
-
-    def connectionLost(self, reason=None):
-        self.is_lost = True
-
-
-class Capitals(Recorder):
-    def dataReceived(self, data):
-        super().dataReceived(data)
-        self.transport.write(data.upper())
-
-
-class Greeter(Recorder):
-    """Writes as early as it can."""
-
-    def connectionMade(self):
-        self.transport.write(b"hello")
-
-
-class Keeping(Factory):
-    """Keeps the protocols that it has made."""
-
-    def __init__(self, protocol):
-        self.protocol, self.made = protocol, []
-
-    def buildProtocol(self, addr):
-        self.made.append(super().buildProtocol(addr))
-        return self.made[-1]
 
 
 class WhoAmI(amp.Command):
@@ -77,83 +37,7 @@ class Naming(amp.AMP):
 
 
 @slow
-class EndpointTests(MeshTestCase):
-    """C{web} may call every service."""
-
-    def setUp(self):
-        self.cluster = cluster = MemoryCluster(1, 1, configuration={"acl": ACL})
-        self.agent = cluster["client1"]
-        self.agent.cache_disk = CacheDisk()
-        for name in ("server1", "client1"):
-            cluster[name].wall_offset = openssl_time() - 3600 - BEGAN_UTC - cluster.clock.now
-        cluster.start()
-        self.addCleanup(cluster.stop)
-        cluster.advance(3)
-        self.log, self.tokens = [], {}
-        globalLogPublisher.addObserver(self.observe)
-        self.addCleanup(globalLogPublisher.removeObserver, self.observe)
-        self.host = cluster.wire.host("programs", "10.9.0.1")
-        self.write("service-intentions", "*", Sources=[{"Name": "web", "Action": "allow"}])
-
-    def observe(self, event):
-        if event.get("log_namespace") == "txconsul.proxy":
-            self.log.append(formatEvent(event))
-
-    def token(self, service):
-        if service not in self.tokens:
-            token = self.ask("PUT", "acl/token", {"ServiceIdentities": [{"ServiceName": service}]}).json()
-            self.tokens[service] = token["SecretID"]
-        return self.tokens[service]
-
-    def client(self, service):
-        address = f"{self.agent.address}:8500"
-        return Client(address, token=self.token(service), network=self.host, environment={}, idle_max=0)
-
-    def listen(self, service, number, factory, **more):
-        plain = SimpleNamespace(listen=lambda factory: self.host.listen(f"tcp:{number}:interface=10.9.0.1", factory))
-        return MeshServerEndpoint(self.client(service), service, plain, **more).listen(factory)
-
-    def serve(self, service="db", number=8443, protocol=Capitals, **more):
-        """Start a server. Return its port, and the list of its protocols."""
-        factory = Keeping(protocol)
-        port = self.successResultOf(self.listen(service, number, factory, **more))
-        self.addCleanup(lambda: self.cluster.result(port.stopListening()))
-        self.cluster.advance(4)
-        return port, factory.made
-
-    def endpoint(self, service="db", source="web", **more):
-        return MeshClientEndpoint(self.client(source), service, source=source, **more)
-
-    def call(self, endpoint=None, protocol=Greeter):
-        caller = self.cluster.result((endpoint or self.endpoint()).connect(Keeping(protocol)))
-        self.cluster.advance(1)
-        return caller
-
-    def call_without_tls(self, number=8443, protocol=Greeter):
-        plain = SimpleNamespace(connect=lambda factory: self.host.connect(f"tcp:10.9.0.1:{number}", factory))
-        return self.call(plain, protocol)
-
-    def claim(self, service, number):
-        """Register an instance at a port, whatever listens there."""
-        fields = {"Service": service, "ID": f"{service}{number}", "Port": number, "Connect": {"Native": True}}
-        self.ask("PUT", "catalog/register", {"Node": "other", "Address": "10.9.0.1", "Service": fields})
-
-    def assertWorks(self, endpoint=None):
-        self.assertEqual(self.call(endpoint).heard, b"HELLO", self.log)
-
-    def assertRefused(self, reason, endpoint=None):
-        self.log.clear()
-        caller = self.call(endpoint)
-        self.assertEqual((caller.heard, caller.is_lost), (b"", True))
-        self.assertTrue(self.logged(reason), self.log)
-
-    def assertNoConnection(self, reason, endpoint=None):
-        factory = Keeping(Greeter)
-        error = self.assertRaises(ConnectError, self.cluster.result, (endpoint or self.endpoint()).connect(factory))
-        self.cluster.advance(1)
-        self.assertIn(reason, str(error))
-        self.assertEqual(factory.made, [])
-
+class EndpointTests(ProgramsTestCase):
     def test_amp(self):
         """A protocol of others works on both sides, and learns who calls."""
         self.serve(protocol=Naming)
@@ -165,7 +49,7 @@ class EndpointTests(MeshTestCase):
         port, _ = self.serve(drain=5)
         (row,) = self.ask("GET", "health/connect/db?passing").json()
         self.assertEqual((row["Service"]["Address"], row["Service"]["Connect"]), ("10.9.0.1", {"Native": True}))
-        self.assertIn("service:db-8443", [check["CheckID"] for check in row["Checks"]])
+        self.assertIn("service:db-10.9.0.1-8443", [check["CheckID"] for check in row["Checks"]])
         self.failureResultOf(self.listen("db", 8443, Factory()), CannotListenError)
         self.claim("db", 8443)
         stopping = port.stopListening()
@@ -177,7 +61,7 @@ class EndpointTests(MeshTestCase):
     def test_strangers(self):
         """No protocol is made for a caller that is denied, has no TLS, or is silent."""
         _, made = self.serve()
-        self.assertRefused("/svc/other may not come in", self.endpoint(source="other"))
+        self.assertRefused("run: txconsul intention create other db", self.endpoint(source="other"))
         callers = [self.call_without_tls(), self.call_without_tls(protocol=Recorder)]
         self.cluster.advance(ADMISSION_SECONDS)
         self.assertEqual(([caller.is_lost for caller in callers], made), ([True, True], []))
@@ -209,16 +93,16 @@ class EndpointTests(MeshTestCase):
         self.claim("db", 1003)
         self.assertNoConnection("/svc/other answers instead of /ns/default/dc/dc1/svc/db")
         self.serve()
-        self.patch(endpoints, "shuffle", lambda instances: instances.sort(key=lambda one: one.port))
-        self.assertWorks()
+        for _ in range(6):
+            self.assertWorks()
         self.assertEqual(b"".join(protocol.heard for made in wrong for protocol in made), b"")
 
     def test_wrongTrustDomain(self):
         """Each side refuses a certificate with the right name and root that is not of its own trust domain."""
         port, made = self.serve()
-        port._identity._trust_domain = "other.consul"
+        port._admission.inbound.present()[0].trust_domain = "other.consul"
         self.assertRefused("/svc/web is not a service of the trust domain", endpoint := self.endpoint())
-        endpoint._source._trust_domain = "other.consul"
+        endpoint._source.credentials(endpoint._subscriber.view()).trust_domain = "other.consul"
         self.assertNoConnection("/svc/db is not a service of the trust domain", endpoint)
         self.assertEqual(made, [])
 
@@ -231,13 +115,6 @@ class EndpointTests(MeshTestCase):
         connecting = self.endpoint().connect(Factory())
         connecting.cancel()
         self.failureResultOf(connecting, CancelledError)
-
-    def test_reuse(self):
-        """Connections in quick succession send no request to the caller's agent."""
-        self.serve()
-        self.cluster.result((endpoint := self.endpoint()).connect(Keeping(Greeter)))
-        self.patch(endpoint._client._connection, "request", None)
-        self.assertWorks(endpoint)
 
     def test_restrictions(self):
         """What only Envoy can check is refused. The limit of connections applies."""
@@ -325,20 +202,15 @@ class EndpointTests(MeshTestCase):
         self.deny("web", "db")
         self.assertNotIn(b"PRIVATE KEY", b"".join(self.agent.cache_disk.contents.values()))
 
-    def test_withoutAgent(self):
-        """A server without its agent keeps its connections, and accepts new ones only when the agent is back."""
-        _, made = self.serve()
-        address = f"{self.cluster['server1'].address}:8500"
-        client = Client(address, token=self.token("web"), network=self.host, environment={}, idle_max=0)
-        first = self.call(endpoint := MeshClientEndpoint(client, "db", source="web"))
-        self.claim("db", 8443)
-        self.agent.kill()
-        self.assertRefused("a request to the agent failed", endpoint)
-        self.assertNoConnection("cannot connect as 'web'")
-        self.agent.start()
-        self.cluster.advance(15)
-        self.assertEqual((first.is_lost, len(made)), (False, 1))
-        self.assertWorks(endpoint)
+    def test_sameIDAsInEarlierRelease(self):
+        """The instance that a killed server of 0.6.0 has left is removed. That of another address stays."""
+        for number, address in ((8443, "10.9.0.1"), (8444, "10.9.0.2")):
+            former = {"ID": f"db-{number}", "Name": "db", "Address": address, "Port": number}
+            self.ask("PUT", "agent/service/register", {**former, "Connect": {"Native": True}})
+            self.serve(number=number)
+        self.assertEqual(
+            sorted(self.ask("GET", "agent/services").json()), ["db-10.9.0.1-8443", "db-10.9.0.1-8444", "db-8444"]
+        )
 
     def test_builtinProxy(self):
         """A native client calls a sidecar, whose program is its upstream, a native server."""
@@ -360,7 +232,7 @@ class StringTests(SynchronousTestCase):
         """The inner endpoint gets its arguments, and binds without an agent. The port stops with the reactor."""
         reactor = MemoryReactorClock()
         port = self.successResultOf(serverFromString(reactor, r"mesh:web:tcp6:8443:interface=\:\:1").listen(Factory()))
-        self.assertEqual((port.getHost().host, port.registration.id), ("::1", "web-8443"))
+        self.assertEqual((port.getHost().host, port.registration.id), ("::1", "web-::1-8443"))
         ((stop, _, _),) = reactor.triggers["before"]["shutdown"]
         stop()
         reactor.pump([0, 0, 0])
@@ -373,5 +245,20 @@ class StringTests(SynchronousTestCase):
             *((clientFromString, text) for text in ("mesh:db", "mesh:source=web")),
         ):
             self.assertIn("as in mesh:", str(self.assertRaises(ValueError, parse, MemoryReactorClock(), text)))
-        listening = serverFromString(MemoryReactorClock(), "mesh:web:unix:socket").listen(Factory())
-        self.assertIn("an IP address and a port", self.failureResultOf(listening, ValueError).getErrorMessage())
+
+    def test_unusable(self):
+        """An endpoint without an IP address fails when it is parsed, so that the program does not start."""
+        for text in ("mesh:web:unix:socket", "mesh:web:ssl:8443"):
+            self.assertIn(
+                "an IP address", str(self.assertRaises(ValueError, serverFromString, MemoryReactorClock(), text))
+            )
+
+    def test_instance(self):
+        text = "mesh:web:tcp:8443:id=blue:address=10.0.0.9:tags=a,b:meta=version=2,team=shop"
+        port = self.successResultOf(serverFromString(MemoryReactorClock(), text).listen(Factory()))
+        expected = {"ID": "blue", "Address": "10.0.0.9", "Tags": ["a", "b"], "Meta": {"version": "2", "team": "shop"}}
+        self.assertEqual({name: port.registration._definition[name] for name in expected}, expected)
+
+    def test_invalidArguments(self):
+        self.assertRaises(ValueError, serverFromString, MemoryReactorClock(), "mesh:web:tcp:8443:meta=version")
+        self.assertRaises(ValueError, clientFromString, MemoryReactorClock(), "mesh:db:source=web:routing=maybe")

@@ -91,11 +91,11 @@ class Churn:
         for query in (f"index={last}", f"index={last}&wait=5ms", "index=999999999"):
             self.follow(*(f"{target}{'&' if '?' in target else '?'}{query}" for target in targets), **more)
 
-    def follow(self, *targets: str, **more: Any) -> None:
+    def follow(self, *targets: str, method: str = "GET", **more: Any) -> None:
         """Start reads without waiting for their responses. They are dropped after the workload."""
         for target in targets:
-            self.used.add(("GET", path(target)))
-            self.later(self.send("GET", target, **more).addErrback(lambda _: None).cancel)
+            self.used.add((method, path(target)))
+            self.later(self.send(method, target, **more).addErrback(lambda _: None).cancel)
         self.cluster.advance(0.01)
 
     def later(self, drop: Callable[[], object]) -> None:

@@ -89,6 +89,9 @@ def intentions(churn: Churn) -> None:
     exact = "connect/intentions/exact?source=web-$&destination=db-$"
     intention = {"SourceName": "web-$", "DestinationName": "old-$", "Action": "deny"}
     churn.wait("connect/intentions/match?by=destination&name=db-$&cached")
+    kinds = ("leaf", "intentions", "default-policy", "instances", "discovery-chain", "service-defaults")
+    subscriptions = [{"Kind": kind, "Name": "db-$"} for kind in kinds]
+    churn.follow("txconsul/mesh/subscribe", method="POST", body={"Subscriptions": subscriptions})
     churn.ok("PUT", exact, {"Action": "allow"})
     id = churn.ok("POST", "connect/intentions", intention)["ID"]
     churn.ok("PUT", f"connect/intentions/{id}", {**intention, "Description": "$"})

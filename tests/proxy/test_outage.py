@@ -8,9 +8,9 @@ from twisted.internet.protocol import Factory, Protocol
 
 from tests import slow
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
-from txconsul.client.mesh.local_agent import ProxyAgent
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.proxy.listeners import REFRESH_SECONDS
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.proxy import BuiltinProxy
 from txconsul.proxy.settings import BuiltinProxySettings, UpstreamPort
 

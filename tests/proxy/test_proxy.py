@@ -14,9 +14,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.agents_tls import openssl_time
 from tests import slow
 from txconsul.agent.local.config_entry_merging import ServiceEntries
-from txconsul.client.mesh.local_agent import ProxyAgent
+from txconsul.agent.mesh.subscription_values import SubscriptionReader
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.tls.client import ClientTLS
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.proxy import RETRY_SECONDS, BuiltinProxy
 from txconsul.proxy.registration import SelfRegistration
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
@@ -305,18 +306,12 @@ class ProxyTests(SynchronousTestCase):
         for path, body in (("/v1/config", entry), ("/v1/agent/service/register", sidecar)):
             self.assertEqual(self.agent.ask("PUT", path, body).status, 200)
         released: Deferred[None] = Deferred()
-        follow = ProxyAgent.follow
-
-        async def follow_late(agent: ProxyAgent, watched: Any, changed: Any) -> None:
-            if getattr(watched, "type", "") == "proxy-defaults":
-                await released
-            await follow(agent, watched, changed)
+        self.delay("proxy-defaults", released)
 
         def listening() -> list[bool]:
             places = (("127.0.0.1", 8181), ("127.0.0.1", 8443), ("10.9.0.2", 8443))
             return [bool(self.web.port_at("TCP", *place)) for place in places]
 
-        self.patch(ProxyAgent, "follow", follow_late)
         self.run_proxy(self.web, id="web-proxy")
         self.cluster.advance(20)
         self.assertEqual(listening(), [True, False, False])
@@ -325,23 +320,30 @@ class ProxyTests(SynchronousTestCase):
         self.cluster.advance(1)
         self.assertEqual(listening(), [True, True, False])
 
+    def delay(self, kind: str, released: Deferred[None]) -> None:
+        """Let the agent hold back the subscriptions of one kind."""
+        read = SubscriptionReader.read
+
+        async def read_late(reader: SubscriptionReader, wanted: Any, min_index: int) -> Any:
+            if wanted.kind == kind and not released.called:
+                waiting: Deferred[None] = Deferred()  # the end of a stream cancels only this one
+                released.addCallback(lambda _: None if waiting.called else waiting.callback(None))
+                await waiting
+            return await read(reader, wanted, min_index)
+
+        self.patch(SubscriptionReader, "read", read_late)
+
     def test_withoutIntentions(self) -> None:
         """Without intentions only upstreams listen, although the default is to allow."""
         proxy = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 8181}]}
         sidecar = {"Kind": "connect-proxy", "Name": "web-proxy", "Address": "10.9.0.2", "Port": 8443, "Proxy": proxy}
         self.assertEqual(self.agent.ask("PUT", "/v1/agent/service/register", sidecar).status, 200)
         released: Deferred[None] = Deferred()
-        follow = ProxyAgent.follow
-
-        async def follow_late(agent: ProxyAgent, watched: Any, changed: Any) -> None:
-            if getattr(watched, "type", "") == "intentions":
-                await released
-            await follow(agent, watched, changed)
+        self.delay("intentions", released)
 
         def listening() -> list[bool]:
             return [bool(self.web.port_at("TCP", *place)) for place in (("127.0.0.1", 8181), ("10.9.0.2", 8443))]
 
-        self.patch(ProxyAgent, "follow", follow_late)
         self.run_proxy(self.web, id="web-proxy")
         self.cluster.advance(20)
         self.assertEqual(listening(), [True, False])
@@ -401,10 +403,9 @@ class ProxyTests(SynchronousTestCase):
     def test_renewed(self) -> None:
         """Certificates are renewed while the proxies run, and new connections use them."""
         db, _ = self.both()
-        identity: Any = db._identity
-        before = identity.incoming.options
+        before = db._admission.options.options
         self.cluster.advance(3500)
-        self.assertIsNot(identity.incoming.options, before)
+        self.assertIsNot(db._admission.inbound.present()[0].incoming, before)
         self.assertEqual(self.visit(b"a").heard, b"A")
 
     def test_agentAway(self) -> None:

@@ -8,7 +8,15 @@ from txconsul.api.agent import control, events, pools, services
 from txconsul.api.catalog import coordinates, failing, nodes_and_services, prepared_queries
 from txconsul.api.kv import browsing, extensions, keys, sessions
 from txconsul.api.kv import events as kv_events
-from txconsul.api.mesh import ca, config_entries, config_validation, discovery_chain, federation, intentions
+from txconsul.api.mesh import (
+    ca,
+    config_entries,
+    config_validation,
+    discovery_chain,
+    federation,
+    intentions,
+    subscriptions,
+)
 from txconsul.api.operator import cluster, doctor, feature_gates, keyring, replication_sources, snapshot, timeline
 from txconsul.api.secure import agents as secured_agents
 from txconsul.api.secure import datacenters, invitations
@@ -30,6 +38,7 @@ _ALWAYS = [
     *failing.ROUTES,
     *federation.ROUTES,
     *intentions.ROUTES,
+    *subscriptions.ROUTES,
     *invitations.ROUTES,
     *datacenters.ROUTES,
     *secured_agents.ROUTES,

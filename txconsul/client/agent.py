@@ -13,6 +13,7 @@ from typing import NamedTuple
 from urllib.parse import SplitResult, urljoin, urlsplit
 
 from txconsul.client.errors import Unreachable
+from txconsul.client.response_lines import ResponseLines
 from txconsul.client.runtime.tasks import AgentStream, Runtime, Scope, Task
 from txconsul.net.http import USER_AGENT
 from txconsul.net.http.agent_settings import ClientSettings
@@ -55,11 +56,15 @@ class AgentConnections:
         self._idle: list[AgentStream] = []
         self._probed: list[Scope] = []
         self._probing: Task[None] | None = None
-        headers = {"Host": settings.host, "User-Agent": USER_AGENT, **settings.credentials}
         self._origin = f"{settings.scheme}://{settings.host}"
         self._is_proxied = address.proxy is not None and settings.scheme == "http"
-        if address.proxy is not None and self._is_proxied and address.proxy.username is not None:
-            headers["Proxy-Authorization"] = authorization(address.proxy)
+        self.use_credentials(settings)
+
+    def use_credentials(self, settings: ClientSettings) -> None:
+        """Send the token and the password of these settings with each request from now on."""
+        headers, proxy = {"Host": settings.host, "User-Agent": USER_AGENT, **settings.credentials}, self._address.proxy
+        if proxy is not None and self._is_proxied and proxy.username is not None:
+            headers["Proxy-Authorization"] = authorization(proxy)
         self._headers = "".join(_line(f"{name}: {value}") for name, value in headers.items())
 
     def close_idle(self) -> None:
@@ -98,10 +103,25 @@ class AgentConnections:
             cause = str(error)
         raise Unreachable(f"{what}: {cause}", exchange.was_sent)
 
-    async def _send(self, method: str, target: str, body: bytes, exchange: _Exchange, may_repeat: bool) -> Response:
+    async def open_lines(self, path: str, body: bytes, seconds: float) -> ResponseLines:
+        """
+        Send a POST on a connection of its own, and return the lines of its response as they arrive.
+
+        @param seconds: for the head of the response, and the longest silence afterwards.
+        @raise Unreachable: there is no response.
+        @raise Refused: its status is not 200.
+        """
+        lines = ResponseLines(self._runtime, f"POST {path}", self._name, seconds)
+        await lines.open(self._address.connect, self._encode("POST", self._address.settings.prefix + path, body))
+        return lines
+
+    def _encode(self, method: str, target: str, body: bytes) -> bytes:
         head = _line(f"{method} {self._origin if self._is_proxied else ''}{target.replace(' ', '%20')} HTTP/1.1")
         length = f"Content-Length: {len(body)}\r\n" if body or method in ("PUT", "POST", "PATCH") else ""
-        data = f"{head}{self._headers}{length}\r\n".encode("utf-8", "surrogateescape") + body
+        return f"{head}{self._headers}{length}\r\n".encode("utf-8", "surrogateescape") + body
+
+    async def _send(self, method: str, target: str, body: bytes, exchange: _Exchange, may_repeat: bool) -> Response:
+        data = self._encode(method, target, body)
         while self._idle and not self._idle[-1].is_idle:
             self._idle.pop().close()
         if self._idle:

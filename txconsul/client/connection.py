@@ -11,6 +11,7 @@ from urllib.parse import unquote, urlencode, urlsplit
 
 from txconsul.client.agent import AgentAddress, AgentConnections
 from txconsul.client.errors import NO_AGENT, Closed, Refused, Unreachable
+from txconsul.client.response_lines import ResponseLines
 from txconsul.client.runtime.sockets import SocketConnector
 from txconsul.client.runtime.tasks import Limit, Runtime, Scope, Task
 from txconsul.client.runtime.thread import thread_runtime
@@ -91,6 +92,7 @@ class Connection:
     @ivar first_address: of the agent at which services are registered.
     @ivar network: the one that was given; None for the sockets of this process.
     @ivar times_closed: how often the client was closed.
+    @ivar on_close: functions that the next L{close} calls with this object.
     """
 
     def __init__(
@@ -113,6 +115,7 @@ class Connection:
         self.first_address = agents[0].address
         self.network = network
         self.times_closed = 0
+        self.on_close: set[Callable[[Connection], object]] = set()
         self._options = options
         self._params = dict(agents[0].params)
         self._network_runtime: NetworkRuntime | None = None
@@ -127,7 +130,29 @@ class Connection:
         """Return a connection to the same agents that has its own limits, and is closed separately."""
         other = copy(self)
         other.timeout, other._options, other._last_pool = options.timeout, options, None
+        other.on_close = set()
         return other
+
+    @property
+    def first_agent(self) -> AgentAddress:
+        """Return how the agent is reached at which services are registered."""
+        return self._addresses[0]
+
+    @property
+    def datacenter(self) -> str:
+        """Return the datacenter of requests that name none; empty for the agent's own."""
+        return self._params.get("dc", "")
+
+    def read_token_again(self) -> bool:
+        """In the runtime: read the token's file, if it has one. Return whether that has another token now."""
+        before = self.first_agent.settings
+        if (token := before.with_present_token().token) == before.token:
+            return False
+        self.has_token = True
+        self._addresses = [one._replace(settings=one.settings._replace(token=token)) for one in self._addresses]
+        for agent, address in zip(self._pool.agents, self._addresses, strict=True):
+            agent.use_credentials(address.settings)
+        return True
 
     def move_to(self, settings: ClientSettings) -> None:
         """Use the agent of these settings from now on, if it has another address. Waiting watches start again there."""
@@ -197,6 +222,8 @@ class Connection:
         """End all other operations, wait for what cleans up after them, and close the idle connections."""
         pool = self._pool
         self.times_closed += 1
+        while self.on_close:
+            self.on_close.pop()(self)
         for scope in pool.operations:
             if not scope.is_in_current_task:
                 scope.fail(Closed("the client was closed"))
@@ -236,6 +263,10 @@ class Connection:
         """
         async with self._pool.ordinary if timeout is None else self._pool.urgent:
             return await self._send(method, path, params, body, allowed, timeout or self.timeout, repeatable=repeatable)
+
+    async def open_lines(self, path: str, body: bytes, seconds: float) -> ResponseLines:
+        """Send a POST to the first agent. See L{AgentConnections.open_lines}."""
+        return await self._pool.agents[0].open_lines(path, body, seconds)
 
     async def blocking(
         self, path: str, params: Params, index: int, allowed: Container[int] = (), wait_max: float = WAIT_SECONDS
@@ -294,7 +325,11 @@ class Connection:
             number = order.pop(0)
             try:
                 with pool.agents[number].probed() if probed else nullcontext():
+                    token = self.first_agent.settings.token
                     response = await pool.agents[number].request(method, target, body, seconds)
+                if response.status == 403 and (self.read_token_again() or self.first_agent.settings.token != token):
+                    order.insert(0, number)
+                    continue
                 status = f"{response.status} {response.reason}".strip()
                 if 200 <= response.status <= 299 or response.status in allowed:
                     if path.startswith("/v1/") and _is_from_other_server(response):

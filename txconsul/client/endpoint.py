@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Iterable
 from random import shuffle
 from typing import Any
 
@@ -20,6 +21,8 @@ from txconsul.net.reactor import ReactorNetwork
 
 #: Seconds for the connection to one instance.
 TIMEOUT = 10.0
+
+Dial = Callable[[Instance, IProtocolFactory], Awaitable[IProtocol]]
 
 
 class NoInstance(ConnectError):
@@ -79,28 +82,30 @@ class ServiceEndpoint:
             f" {key}={value}" for key, value in self._filter.items() if value
         )
         try:
-            instances = await self._find_instances()
+            instances, dial_instance = await self._find_instances()
         except TxconsulError as error:
             raise NoInstance(f"{description}: {error}") from None
-        if not instances:
-            raise NoInstance(f"{description} has no healthy instance")
-        if not self._filter["near"]:
-            shuffle(instances)
         failures = []
         for instance in instances:
             if not instance.port:
                 failures.append(f"{instance.id} on {instance.node}: it has no port")
                 continue
             try:
-                return await self._dial(instance, factory)
+                return await dial_instance(instance, factory)
             except CannotDial as error:
                 failures.append(f"{instance.id} on {instance.node}: {error}")
-        raise NoInstance(f"{description}: {several(failures)}")
+        raise NoInstance(
+            f"{description}: {several(failures)}" if failures else f"{description} has no healthy instance"
+        )
 
-    async def _find_instances(self) -> list[Instance]:
-        return await self._client.services.healthy(
+    async def _find_instances(self) -> tuple[Iterable[Instance], Dial]:
+        """Return the instances in the order in which they are tried, and the function that connects to one."""
+        instances = await self._client.services.healthy(
             self._service, consistency=self._consistency, max_age=self._max_age, **self._filter
         )
+        if not self._filter["near"]:
+            shuffle(instances)
+        return instances, self._dial
 
     async def _dial(self, instance: Instance, factory: IProtocolFactory) -> IProtocol:
         return await dial(self._client.network, DialTarget(instance.address, instance.port), factory, self._timeout)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Literal, get_args
 
 from txconsul.client import named_ports
@@ -61,6 +62,8 @@ class Registration(Block[Mode]):
         self._interval = ttl / 3
         self._workers: WorkerLock | None = None
         self._failure = ""
+        #: The token with which the instance was registered last.
+        self._token = connection.first_agent.settings.token
         self._renewing: Task[None] | None = None
         self._registering: Task[object] | None = None
         self._deregistering: Task[bool] | None = None
@@ -202,10 +205,12 @@ class Registration(Block[Mode]):
             _log.warning("service %s is not %s: %s", self.id, what, error)
 
     async def _renew(self) -> None:
-        try:
-            await self._send_status()
-        except Refused:  # the agent has started anew, or others have deregistered the instance
-            await self._register()
+        self._connection.read_token_again()
+        if self._connection.first_agent.settings.token == self._token:  # the agent writes to the catalog with it
+            with suppress(Refused):  # the agent has started anew, or others have deregistered the instance
+                await self._send_status()
+                return
+        await self._register()
 
     async def _send_status(self, allowed: tuple[int, ...] = ()) -> None:
         path = api_path("/v1/agent/check/update", self._check_id)
@@ -220,5 +225,6 @@ class Registration(Block[Mode]):
         self._registering = self._connection.runtime.spawn(request)  # it goes on if this is cancelled
         with named_ports.explained(self._definition):
             await self._registering
+        self._token = self._connection.first_agent.settings.token
         # A definition has no output, and a check that the agent already has keeps its status.
         await self._send_status(allowed=(404,))

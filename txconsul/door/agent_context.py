@@ -22,6 +22,7 @@ from txconsul.records.catalog.services import NodeService, ServiceDefinition
 from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.mesh.subscriptions import MeshSubscribeRequest
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
 from txconsul.records.operator.datacenter_links import ReplicationState
 from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts
@@ -358,6 +359,7 @@ class AgentContext:
     @ivar tokens: those that it uses for its own requests.
     @ivar cache: its cache, as an L{ICaller}.
     @ivar leaves: the certificates of its services.
+    @ivar subscribe: returns the stream for a Python program in the mesh.
     @ivar builtin_proxy_runs: called with the ID of a built-in proxy, its service, and a token that may write that.
     @ivar defaults_known: takes a service's ID, and returns a Deferred if its config entries are about to be merged.
     @ivar introduction: returns the TLS settings for a client agent's first certificate; None if none are signed.
@@ -382,6 +384,7 @@ class AgentContext:
     cache: ICaller | None = None
     leaves: Leaves | None = None
     builtin_proxy_runs: Callable[[str, str, str], object] = lambda id, service, token: None
+    subscribe: Callable[[MeshSubscribeRequest], Iterator[bytes | Deferred[bytes]]] | None = None
     defaults_known: Callable[[str], Deferred[None] | None] = lambda id: None
     introspection: AgentIntrospection | None = None
     introduction: Callable[[], Introduction] | None = None

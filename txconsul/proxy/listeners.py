@@ -1,35 +1,43 @@
 """
 The listeners of a proxy.
 
-Source: Consul's documentation of the built-in proxy, and of C{/v1/agent/connect/authorize}.
+Source: Consul's documentation of the built-in proxy.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import islice
 from math import inf
 from random import Random
+from typing import Any
 
-from twisted.internet.interfaces import IProtocolFactory
+from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from twisted.internet.protocol import Factory
+from zope.interface import implementer
 
-from txconsul.client.mesh.connection_requirements import CACHED
+from txconsul.client.mesh.admission import Admission
+from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.dialing import dial_instance
-from txconsul.client.mesh.identity import MeshIdentity
-from txconsul.client.mesh.instances import instances_in
-from txconsul.client.mesh.local_agent import ProxyAgent
-from txconsul.client.services import Instance
+from txconsul.client.mesh.instances import InstanceGroup, rows_in
+from txconsul.client.mesh.polling import CACHED
+from txconsul.client.mesh.subscriber import PlaneView, Subscriber
+from txconsul.client.mesh.upstream import MeshUpstream
 from txconsul.codec.apipath import api_path
 from txconsul.errors import Unavailable
 from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
 from txconsul.net.dialing import CannotDial, DialTarget, dial, factory_for
+from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.contexts import wrap
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.relay import AcceptedRelay, AcceptedTLSRelay, RelayProtocol
 from txconsul.proxy.settings import Public, UpstreamPort
 from txconsul.xds.unsupported_listeners import OUTBOUND
 
+#: The most instances that one connection tries.
+ATTEMPTS = 3
 #: Seconds after which the cached result of a prepared query is used, if the servers have not responded.
 QUERY_SECONDS = 1.0
 #: The least seconds between two updates of its result in the agent cache.
@@ -41,15 +49,35 @@ async def _connect(agent: ProxyAgent, target: DialTarget, seconds: float) -> Rel
     return relay
 
 
+@implementer(IProtocolFactory)
+class _RefusingFactory(FactoryWrapper):
+    """Closes new connections before their handshake while no caller can be admitted."""
+
+    def __init__(self, factory: IProtocolFactory, admission: Admission, log: ThrottledLog) -> None:
+        super().__init__(factory)
+        self._admission = admission
+        self._log = log
+
+    def buildProtocol(self, addr: IAddress) -> IProtocol | None:
+        if refusal := self._admission.refusal():
+            self._log.error(None, "{name}: {error}", name="inbound", error=refusal)
+            return None
+        return self._factory.buildProtocol(addr)
+
+
 class InboundForwarder:
     """Forwards connections from the mesh to the program, if the intentions allow them."""
 
-    def __init__(self, agent: ProxyAgent, identity: MeshIdentity, traffic: Traffic, public: Public) -> None:
+    def __init__(self, agent: ProxyAgent, admission: Admission, traffic: Traffic, public: Public) -> None:
         self._agent = agent
         self._traffic = traffic
-        self._identity = identity
+        self._admission = admission
         self._public = public
-        self._forwarded: set[object] = set()
+
+    def start(self) -> None:
+        """Do nothing: the admission has all that this listener needs."""
+
+    stop = start
 
     def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
@@ -62,15 +90,14 @@ class InboundForwarder:
                 self._connect_onward,
                 log,
                 lambda end: clock.callLater(seconds, end),
-                self._forwarded.discard,
+                self._admission.release,
             )
         )
         inner.noisy = False
-        assert self._identity.incoming is not None
-        return wrap(self._identity.incoming, inner, clock)
+        return _RefusingFactory(wrap(self._admission.options, inner, clock), self._admission, log)
 
     async def _connect_onward(self, transport: object) -> RelayProtocol:
-        await self._identity.authorize(transport, self._forwarded, self._public.connections_max)
+        await self._admission.admit(transport, self._public.connections_max)
         host, port = self._public.program
         if host == LOOPBACK_IPV6:  # the default with a dual stack, but many programs only use IPv4
             with suppress(CannotDial):
@@ -83,14 +110,24 @@ class OutboundForwarder:
     """Forwards the program's connections to a healthy instance of an upstream."""
 
     def __init__(
-        self, agent: ProxyAgent, identity: MeshIdentity, traffic: Traffic, upstream: UpstreamPort, rng: Random
+        self, agent: ProxyAgent, admission: Admission, traffic: Traffic, upstream: UpstreamPort, rng: Random
     ) -> None:
         self._agent = agent
         self._traffic = traffic
-        self._identity = identity
+        self._admission = admission
         self._upstream = upstream
+        self._service = MeshUpstream(upstream.name, rng, datacenter=upstream.datacenter, routing=False)
+        self._subscriber = Subscriber(agent.connection, is_caller=False)
         self._rng = rng
         self._refresh_at = -inf
+
+    def start(self) -> None:
+        """Subscribe to the instances of a service. The result of a prepared query is read for each connection."""
+        self._subscriber.hold(() if self._upstream.is_query else self._service.keys)
+
+    def stop(self) -> None:
+        """End the subscription."""
+        self._subscriber.hold(())
 
     def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
@@ -101,31 +138,42 @@ class OutboundForwarder:
         return factory
 
     async def _connect_onward(self, transport: object) -> RelayProtocol:
-        self._identity.check_direction(OUTBOUND, self._upstream.name)
-        instances = await self._healthy_instances()
-        if not instances:
-            raise Unavailable("no healthy instances found")
-        instance, relay = self._rng.choice(instances), RelayProtocol()
-        factory = factory_for(lambda: relay)
-        await dial_instance(self._agent.network, self._identity, instance, factory, self._upstream.seconds)
-        return relay
-
-    async def _healthy_instances(self) -> list[Instance]:
-        """Read the healthy instances of the upstream from the agent."""
-        upstream = self._upstream
-        params = {"dc": upstream.datacenter} if upstream.datacenter else {}
-        if upstream.is_query:
-            path, params = api_path("/v1/query", upstream.name, "execute"), {**params, "connect": "true"}
+        subscriber, service = self._subscriber, self._service
+        credentials = await subscriber.result(self._credentials)
+        if self._upstream.is_query:
+            instances = InstanceGroup(rows_in(await self._execute_query())).at_random(self._rng, weighted=False)
+        else:
+            destination = await subscriber.result(lambda view: service.destination(view, service.choose_targets(view)))
+            service.warn_of_ignored_entries(subscriber.view(), "That needs Envoy")
+            instances = destination.group.at_random(self._rng, weighted=False)
+        failures, relay = [], RelayProtocol()
+        for instance in islice(instances, ATTEMPTS):
             try:
-                response = await self._agent.request("GET", path, {**params, "stale": ""}, seconds=QUERY_SECONDS)
-            except Unavailable:  # only now, since agents do not keep cached results of prepared queries current
-                response = await self._agent.request("GET", path, {**params, **CACHED})
-            else:
-                self._refresh_cached(path, params)
-            return instances_in(response["Nodes"])
-        path = api_path("/v1/health/connect", upstream.name)
-        response = await self._agent.request("GET", path, {**params, **CACHED, "passing": "1"})
-        return instances_in(response)
+                await dial_instance(
+                    self._agent.network, credentials, instance, factory_for(lambda: relay), self._upstream.seconds
+                )
+                return relay
+            except CannotDial as error:
+                failures.append(str(error))
+        raise Unavailable("; ".join(failures) or "no healthy instances found")
+
+    def _credentials(self, view: PlaneView) -> MeshCredentials:
+        credentials = self._admission.inbound.identity.credentials(view, needs_defaults=False)
+        credentials.check_direction(OUTBOUND, self._upstream.name, self._admission.registered)
+        return credentials
+
+    async def _execute_query(self) -> Any:
+        """Return the healthy instances of a prepared query, as JSON."""
+        upstream = self._upstream
+        path = api_path("/v1/query", upstream.name, "execute")
+        params = {**({"dc": upstream.datacenter} if upstream.datacenter else {}), "connect": "true"}
+        try:
+            response = await self._agent.request("GET", path, {**params, "stale": ""}, seconds=QUERY_SECONDS)
+        except Unavailable:  # only now, since agents do not keep cached results of prepared queries current
+            response = await self._agent.request("GET", path, {**params, **CACHED})
+        else:
+            self._refresh_cached(path, params)
+        return response["Nodes"]
 
     def _refresh_cached(self, path: str, params: dict[str, str]) -> None:
         """

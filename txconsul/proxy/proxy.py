@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from random import Random
 from typing import Any
 
@@ -13,15 +14,17 @@ from twisted.internet.interfaces import IListeningPort
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.client.mesh.identity import MeshIdentity
-from txconsul.client.mesh.local_agent import ProxyAgent
+from txconsul.client.mesh.admission import Admission
+from txconsul.client.mesh.connection_requirements import Requirements
+from txconsul.client.mesh.credentials import MeshIdentity
 from txconsul.driver import Alarm
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.language.host_port import join_address
 from txconsul.language.ip_addresses import ANY_IPV4
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
 from txconsul.proxy.listeners import InboundForwarder, OutboundForwarder
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INTENTIONS_UNKNOWN
@@ -32,8 +35,33 @@ RETRY_SECONDS = 5.0
 DEFAULTS_SECONDS = 2.0
 
 
-#: A listener: the identity, and what it forwards.
-_Port = tuple[MeshIdentity, Public | UpstreamPort]
+#: A listener: the service's admission, and what it forwards.
+_Port = tuple[Admission, Public | UpstreamPort]
+_Forwarder = InboundForwarder | OutboundForwarder
+
+
+class _Arrived:
+    """
+    What the agent has sent for a service so far. A listener stays open if that goes missing later.
+
+    @ivar restrictions: see L{Requirements.restrictions}; None until the entries with defaults have arrived.
+    """
+
+    def __init__(self, admission: Admission) -> None:
+        self._admission = admission
+        self.has_certificate = self.can_admit = False
+        self.restrictions: dict[str, object] | None = None
+
+    def update(self) -> None:
+        """Look at the present values."""
+        inbound = self._admission.inbound
+        view = inbound.subscriber.view()
+        with suppress(Unavailable):
+            inbound.identity.credentials(view, needs_defaults=False)
+            self.has_certificate = True
+        with suppress(Unavailable):
+            self.restrictions = Requirements({}, *view.values(*inbound.identity.defaults)).restrictions()
+        self.can_admit = self.can_admit or not self._admission.refusal()
 
 
 class BuiltinProxy(MultiService):
@@ -63,8 +91,9 @@ class BuiltinProxy(MultiService):
         self._rng = rng
         self._id = id
         self._settings = settings
-        self._identity: MeshIdentity | None = None
-        self._ports: dict[_Port, IListeningPort] = {}
+        self._admission: Admission | None = None
+        self._arrived: _Arrived | None = None
+        self._ports: dict[_Port, tuple[IListeningPort, _Forwarder]] = {}
         #: The listeners that could not be opened at the latest attempt.
         self._failing: set[_Port] = set()
         self._files = files
@@ -104,7 +133,7 @@ class BuiltinProxy(MultiService):
 
     def _registration_changed(self, service: Mapping[str, object]) -> None:
         # The agent cannot merge config entries if the registration's token was deleted. The proxy has its own token.
-        restrictions = {} if self._identity is None else self._identity.requirements.restrictions()
+        restrictions = (self._arrived and self._arrived.restrictions) or {}
         try:
             settings, problems = read_service(service, restrictions)
         except InvalidRequest as error:
@@ -116,7 +145,9 @@ class BuiltinProxy(MultiService):
         self._registration, self._problems = service, problems
         self._change(settings)
 
-    def _identity_changed(self) -> None:
+    def _on_update(self) -> None:
+        assert self._arrived is not None
+        self._arrived.update()
         if self._registration is not None:
             self._registration_changed(self._registration)
         else:
@@ -125,10 +156,10 @@ class BuiltinProxy(MultiService):
     def _stop_waiting_for_defaults(self) -> None:
         self._awaits_defaults = False
         self._update_listeners()
-        settings, identity = self._settings, self._identity
-        if settings and settings.public and identity and not identity.requirements.has_defaults:
+        settings, arrived = self._settings, self._arrived
+        if settings and settings.public and arrived and arrived.restrictions is None:
             self._log.error("Not listening for the mesh: {error}", error=DEFAULTS_UNKNOWN)
-        elif settings and settings.public and identity and not identity.requirements.has_intentions:
+        elif settings and settings.public and arrived and arrived.has_certificate and not arrived.can_admit:
             self._log.error("Not listening for the mesh: {error}", error=INTENTIONS_UNKNOWN)
 
     def _change(self, settings: BuiltinProxySettings) -> None:
@@ -136,14 +167,15 @@ class BuiltinProxy(MultiService):
         previous, self._settings = self._settings, settings
         if self._metrics is None:
             self._metrics = self._create_metrics(settings)
-        if self._identity is None or previous is None or previous.service != settings.service:
-            if self._identity is not None:
-                self._identity.disownServiceParent()
-            identity = self._identity = MeshIdentity(self._agent, settings.service, self._identity_changed, self._id)
-            self._awaits_defaults = True
+        if self._admission is None or previous is None or previous.service != settings.service:
+            if self._admission is not None:
+                self._admission.disownServiceParent()
+            agent, identity = self._agent, MeshIdentity(settings.service, self._id, self._now_utc)
+            self._admission = Admission(agent.connection, identity, agent.network.clock, self._on_update)
+            self._arrived, self._awaits_defaults = _Arrived(self._admission), True
             self._defaults_alarm.start(DEFAULTS_SECONDS)
-            identity.setServiceParent(self)
-        self._identity.requirements.registered = (self._registration or {}).get("Proxy") or {}
+            self._admission.setServiceParent(self)
+        self._admission.registered = (self._registration or {}).get("Proxy") or {}
         self._update_listeners()
 
     def _create_metrics(self, settings: BuiltinProxySettings) -> Metrics:
@@ -170,7 +202,9 @@ class BuiltinProxy(MultiService):
         reported, self._failing = self._failing, set()
         for port in [port for port in self._ports if port not in needed]:
             self._log.info("No longer listening for {name}", name=port[1])
-            await maybeDeferred(self._ports.pop(port).stopListening)
+            listening, forwarder = self._ports.pop(port)
+            forwarder.stop()
+            await maybeDeferred(listening.stopListening)
         for port, listener in needed.items():
             name = port[1]
             description = f"tcp:{name.port}:interface=" + (name.address or ANY_IPV4).replace(":", r"\:")
@@ -182,35 +216,37 @@ class BuiltinProxy(MultiService):
             if port in self._ports:
                 continue
             try:
-                self._ports[port] = await self._agent.network.listen(description, limit.apply_to(listener.factory()))
+                listening = await self._agent.network.listen(description, limit.apply_to(listener.factory()))
             except (CannotListenError, ValueError) as error:
                 if port not in reported:
                     self._log.error("{error}; retrying every {seconds} s", error=error, seconds=RETRY_SECONDS)
                 self._failing.add(port)
                 self._alarm.set(self._agent.network.clock.seconds() + RETRY_SECONDS)
             else:
+                self._ports[port] = listening, listener
+                listener.start()
                 self._log.info(
                     "Listening for {name} on {address}", name=name, address=join_address(name.address, name.port)
                 )
 
-    def _needed_listeners(self) -> dict[_Port, InboundForwarder | OutboundForwarder]:
+    def _needed_listeners(self) -> dict[_Port, _Forwarder]:
         """The needed listeners; none until there is a certificate."""
-        settings, identity = self._settings, self._identity
-        if not self.running or settings is None or identity is None or identity.incoming is None:
+        settings, admission, arrived = self._settings, self._admission, self._arrived
+        if not self.running or settings is None or admission is None or arrived is None or not arrived.has_certificate:
             return {}
-        if self._awaits_defaults and not identity.can_authorize:
+        if self._awaits_defaults and not arrived.can_admit:
             return {}
         assert self._metrics is not None
         metrics, service = self._metrics, settings.service
-        needed: dict[_Port, InboundForwarder | OutboundForwarder] = {
-            (identity, upstream): OutboundForwarder(
-                self._agent, identity, _upstream_traffic(metrics, service, upstream), upstream, self._rng
+        needed: dict[_Port, _Forwarder] = {
+            (admission, upstream): OutboundForwarder(
+                self._agent, admission, _upstream_traffic(metrics, service, upstream), upstream, self._rng
             )
             for upstream in settings.upstreams
         }
-        if settings.public is not None and identity.can_authorize:
+        if settings.public is not None and arrived.can_admit:
             traffic = Traffic(metrics, "inbound", dst=service)
-            needed[identity, settings.public] = InboundForwarder(self._agent, identity, traffic, settings.public)
+            needed[admission, settings.public] = InboundForwarder(self._agent, admission, traffic, settings.public)
         return needed
 
 

@@ -11,9 +11,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
-from txconsul.client.mesh.local_agent import ProxyAgent
 from txconsul.codec.apipath import api_path
 from txconsul.errors import Unavailable
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.settings import Public
 
 #: The TTL of the proxy's check, in seconds. Three heartbeats are sent in that time.

@@ -93,6 +93,7 @@ from txconsul.records.mesh.intentions import (
     IntentionQueryRequest,
     IntentionRequest,
 )
+from txconsul.records.mesh.subscriptions import MeshSubscribeRequest, MeshSubscription
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.operator.keyring import KeyringRequest
 from txconsul.records.peering import (
@@ -150,6 +151,7 @@ REQUESTS: dict[str, Any] = {
     "Agent.ConnectAuthorize": ConnectAuthorizeRequest(
         target="hush", client_cert_uri="spiffe://11111111.consul/ns/default/dc/dc1/svc/hush-client"
     ),
+    "Agent.MeshSubscribe": MeshSubscribeRequest(subscriptions=(MeshSubscription(kind="leaf", name="hush"),)),
     "ConnectCA.Leaf": LeafRequest(service="hush"),
     "Agent.DeregisterCheck": LocalRequest(id="hush-check"),
     "Agent.DeregisterService": _LOCAL,
@@ -459,6 +461,7 @@ _WITHOUT_WORDS = (
     "Health.ReportStatus",
     "Health.ShareChecks",
     "ACL.",
+    "Agent.MeshSubscribe",
     *("Agent.ConnectAuthorize", "Agent.D", "Agent.E", "Agent.F", "Agent.H", "Agent.J", "Agent.L", "Agent.Ma"),
     *("Agent.AuthorizeLarge", "Invitation.", "Operator.ForgetDatacenter", "Peering.Establish", "Peering.GenerateToken"),
     *("Agent.Metrics", "Agent.Mo", "Agent.P", "Agent.R", "Agent.Self", "Agent.T", "Agent.U", "Catalog.GatewayServices"),

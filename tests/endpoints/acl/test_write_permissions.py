@@ -37,6 +37,7 @@ AGENT = "server1"
 #: Methods without samples that count as writes or run on the agent, and why.
 NOT_SAMPLED = {
     "they only read": (
+        "Agent.MeshSubscribe",
         *("ACL.TemplatedPolicies", "ACL.TemplatedPolicyPreview", "Agent.Checks", "Agent.ConnectAuthorize"),
         *("Agent.ExposedMetrics", "Agent.Host", "Agent.Members", "Agent.Metrics", "Agent.MetricsStream"),
         *("Agent.Monitor", "Agent.Profile", "Agent.Self", "Agent.Service", "Agent.ServiceHealth", "Agent.Services"),

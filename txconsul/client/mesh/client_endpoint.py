@@ -2,29 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
+from random import Random
 from typing import Any
 
-from msgspec.structs import replace
 from twisted.internet.interfaces import IProtocol, IProtocolFactory
 
 from txconsul.client.client import Client
-from txconsul.client.endpoint import TIMEOUT, ServiceEndpoint, parse_arguments
+from txconsul.client.endpoint import TIMEOUT, Dial, ServiceEndpoint, parse_arguments
+from txconsul.client.mesh.credentials import MeshCredentials, MeshIdentity
+from txconsul.client.mesh.descriptions import client_on, parse_flag
 from txconsul.client.mesh.dialing import dial_instance
-from txconsul.client.mesh.instances import MeshInstances
-from txconsul.client.mesh.source import SourceIdentity
+from txconsul.client.mesh.instances import InstanceGroup
+from txconsul.client.mesh.polling import read_instances
+from txconsul.client.mesh.subscriber import PlaneView, Subscriber
+from txconsul.client.mesh.upstream import Destination, MeshUpstream
 from txconsul.client.reads import Consistency, ReadOptions
 from txconsul.client.services import Instance
 from txconsul.net.interfaces import IReactor
-from txconsul.net.reactor import ReactorNetwork
-
-#: Seconds for which connections share one read of the cache. A server accepts for longer after its deregistration.
-REUSE_SECONDS = 0.25
+from txconsul.records.mesh.subscriptions import MeshSubscription
 
 
 class MeshClientEndpoint(ServiceEndpoint):
     """
     Connects with mutual TLS to a native instance or a sidecar, and to the next one if that fails. The protocol is made
-    only after the other side has proved to be this service of this trust domain.
+    only after the other side has proved to be the expected service of this trust domain.
     """
 
     def __init__(
@@ -33,6 +36,7 @@ class MeshClientEndpoint(ServiceEndpoint):
         service: str,
         *,
         source: str,
+        routing: bool = False,
         tag: str = "",
         datacenter: str = "",
         near: str = "",
@@ -44,35 +48,53 @@ class MeshClientEndpoint(ServiceEndpoint):
         The other arguments are those of L{ServiceEndpoint}.
 
         @param source: the caller's own service, whose certificate is presented.
-        @param consistency: by default C{cached}, which works without servers; with C{max_age}, C{stale}.
+        @param routing: obey the service's resolver and splitter for each connection.
+        @param consistency: by default C{cached}: the agent sends each change. With any other, each connection reads the
+            instances. With C{max_age}, the default is C{stale}.
         """
         if not service or not source:
             raise ValueError("a client in the mesh needs a service and its own name, as in mesh:db:source=web")
         super().__init__(client, service, tag=tag, datacenter=datacenter, near=near, timeout=timeout)
         consistency = consistency or ("cached" if max_age is None else "stale")
-        options = ReadOptions(consistency, max_age, datacenter, has_cache=True)
-        self._instances = MeshInstances(client._connection, service, options, tag=tag, near=near)
-        self._source = SourceIdentity(client._connection, source)
-        self._reuse_seconds = REUSE_SECONDS if consistency == "cached" else 0.0
-        self._found: list[Instance] = []
-        self._found_at = 0.0
+        self._options = ReadOptions(consistency, max_age, has_cache=True)
+        self._is_cached = consistency == "cached"
+        datacenter = datacenter or client._connection.datacenter
+        self._upstream = MeshUpstream(service, Random(), tag=tag, datacenter=datacenter, near=near, routing=routing)
+        self._source = MeshIdentity(source)
+        self._subscriber = Subscriber(client._connection)
 
-    async def _find_instances(self) -> list[Instance]:
-        await self._source.refresh()
-        self._source.require(self._service)
-        now = self._client._connection.seconds()
-        if not self._found or not 0 <= now - self._found_at < self._reuse_seconds:
-            self._found, self._found_at = await self._instances.healthy(), now
-        return list(self._found)
+    async def _find_instances(self) -> tuple[Iterator[Instance], Dial]:
+        subscriber, upstream = self._subscriber, self._upstream
+        credentials, targets = await subscriber.result(self._prepare)
+        if self._is_cached and not (subscriber.plane.absence and subscriber.connection.has_failover):
+            destination = await subscriber.result(lambda view: upstream.destination(view, targets))
+        else:
+            destination = await self._client._call(self._read_destination(targets))
+        return upstream.instances(destination), partial(self._dial_as, credentials)
 
-    async def _dial(self, instance: Instance, factory: IProtocolFactory) -> IProtocol:
-        expected = replace(instance, service=self._service)  # the catalog ignores the case of names, but ACLs do not
-        return await dial_instance(self._client.network, self._source, expected, factory, self._timeout)
+    def _prepare(self, view: PlaneView) -> tuple[MeshCredentials, list[MeshSubscription]]:
+        self._upstream.subscribe(view, with_instances=self._is_cached)
+        return self._upstream.credentials(view, self._source), self._upstream.choose_targets(view)
+
+    async def _read_destination(self, targets: list[MeshSubscription]) -> Destination:
+        """In the client's runtime: read the first target that has a healthy instance."""
+        for target in targets:
+            group = InstanceGroup(await read_instances(self._subscriber.connection, target, self._options))
+            if self._upstream.can_use(group):
+                return Destination(target.name, group)
+        return Destination(self._service, InstanceGroup(()))
+
+    async def _dial_as(self, credentials: MeshCredentials, instance: Instance, factory: IProtocolFactory) -> IProtocol:
+        protocol = await dial_instance(self._client.network, credentials, instance, factory, self._timeout)
+        self._upstream.warn_of_ignored_entries(self._subscriber.view(), "Add routing=true to the endpoint")
+        return protocol
 
 
 def of_description(
-    reactor: IReactor, service: str = "", *args: Any, source: str = "", **kwargs: Any
+    reactor: IReactor, service: str = "", *args: Any, source: str = "", routing: str = "false", **kwargs: Any
 ) -> MeshClientEndpoint:
-    """Return the endpoint for C{mesh:SERVICE:source=NAME}, which also takes the arguments of C{consul:}."""
-    client = Client(network=ReactorNetwork(reactor), idle_max=0)
-    return MeshClientEndpoint(client, service, source=source, **parse_arguments(*args, **kwargs))
+    """Return the endpoint for C{mesh:SERVICE:source=NAME}. It takes C{routing}, and the arguments of C{consul:}."""
+    arguments = parse_arguments(*args, **kwargs)
+    return MeshClientEndpoint(
+        client_on(reactor), service, source=source, routing=parse_flag("routing", routing), **arguments
+    )

@@ -2,46 +2,74 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import replace
+import time
+from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
+from functools import cached_property, partial
 from typing import Any
 
-from twisted.logger import Logger
+from twisted.internet.ssl import CertificateOptions
 
-from txconsul.client.mesh.connection_requirements import Requirements
+from txconsul.client.mesh.connection_requirements import NO_ENTRY, Entry, Requirements
+from txconsul.client.mesh.subscriber import PlaneView
 from txconsul.connect.spiffe import ServiceID, SpiffeID, parse_spiffe_id
-from txconsul.errors import PermissionDenied
+from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import OutgoingTLS
-from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair
-from txconsul.watches.plan import Plan, parse
-from txconsul.xds.unsupported_listeners import OUTBOUND
+from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
+from txconsul.net.tls.contexts import server_options
+from txconsul.records.mesh import subscriptions as kinds
+from txconsul.records.mesh.subscriptions import MeshSubscription
+from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
+
+
+class UnusableCertificate(Unavailable):
+    """The certificate that the agent has sent is not valid, or has ended."""
 
 
 class MeshCredentials:
     """
-    The agent's latest responses for one service. Subclasses fetch them.
+    The certificates and the requirements of a service at one time. Each change makes a new object.
 
     @ivar leaf: the certificate and its key as PEM, like C{roots}.
-    @ivar outgoing: for outgoing connections; None until the certificates have arrived. Each change replaces it.
+    @ivar expires_at: the end of the certificate, in seconds since 1970.
     """
 
-    _log = Logger("txconsul.proxy")
-
-    def __init__(self, service: str) -> None:
-        self.service = service
-        self.requirements = Requirements(service)
-        self.leaf: tuple[bytes, bytes] | None = None
-        self.roots = b""
-        self.outgoing: OutgoingTLS | None = None
-        self._trust_domain = ""
-
-    def check_direction(self, direction: str, upstream: str = "") -> None:
+    def __init__(self, service: str, roots: Mapping[str, Any], leaf: Mapping[str, Any], *entries: Entry) -> None:
         """
-        Check that connections in one direction can meet their requirements.
+        Read the agent's responses. @param entries: those for L{Requirements}.
+
+        @raise UnusableCertificate: the certificates are not valid.
+        """
+        self.service = service
+        self.requirements = Requirements(*entries)
+        self.leaf = (leaf["CertPEM"].encode(), leaf["PrivateKeyPEM"].encode())
+        self.roots = "\n".join(root["RootCert"] for root in roots["Roots"] or ()).encode()
+        self.trust_domain = roots["TrustDomain"].lower()
+        try:
+            self._identity = pair(*self.leaf)._replace(trusted=certificates(self.roots))
+        except TLSUnusable as error:
+            raise UnusableCertificate(f"the agent has sent no valid certificates: {error}") from None
+        self.expires_at = datetime.fromisoformat(leaf["ValidBefore"]).timestamp()
+
+    @cached_property
+    def outgoing(self) -> OutgoingTLS:
+        """Return Twisted's settings for connections to upstreams."""
+        return OutgoingTLS(self._identity, "", self.requirements.limits(OUTBOUND))
+
+    @cached_property
+    def incoming(self) -> CertificateOptions:
+        """Return Twisted's settings for a listener."""
+        options = server_options(self._identity, verify_incoming=True, protocols=())
+        self.requirements.limits(INBOUND).apply(options.getContext())
+        return options
+
+    def check_direction(self, direction: str, upstream: str = "", registered: Entry = NO_ENTRY) -> None:
+        """
+        Check that connections in one direction can meet their requirements. See L{Requirements.refusal_reason}.
 
         @raise PermissionDenied: only Envoy supports a requirement for connections in this direction.
         """
-        if reason := self.requirements.refusal_reason(direction, upstream):
+        if reason := self.requirements.refusal_reason(direction, upstream, registered):
             raise PermissionDenied(f"{direction.lower()} connections are refused: {reason}")
 
     def identify(self, uris: Sequence[str]) -> ServiceID:
@@ -51,8 +79,8 @@ class MeshCredentials:
         @raise TxconsulError: it is not a service of this trust domain.
         """
         peer: SpiffeID = parse_spiffe_id(uris[0] if uris else "")
-        if not isinstance(peer, ServiceID) or peer.host.lower() != self._trust_domain:
-            raise PermissionDenied(f"{peer} is not a service of the trust domain {self._trust_domain}")
+        if not isinstance(peer, ServiceID) or peer.host.lower() != self.trust_domain:
+            raise PermissionDenied(f"{peer} is not a service of the trust domain {self.trust_domain}")
         return peer
 
     def verify(self, uris: Sequence[str], service: str, datacenter: str) -> None:
@@ -65,27 +93,43 @@ class MeshCredentials:
         if peer != (expected := ServiceID(peer.host, datacenter.lower(), service)):
             raise PermissionDenied(f"{peer} answers instead of {expected.path()}")
 
-    def _plans(self, proxy_id: str = "") -> list[Plan]:
-        """Return the reads that both directions need. Each response must be passed to L{_update}."""
-        leaf = parse({"type": "connect_leaf", "service": self.service})
-        leaf = replace(leaf, params={"proxy-id": proxy_id} if proxy_id else {})
-        return [parse({"type": "connect_roots"}), leaf, *self.requirements.entry_plans()]
 
-    def _update(self, plan: Plan, data: Any) -> Identity | None:
-        """Use a response for new connections. Return the certificates, if they are complete and valid."""
-        if plan.type == "connect_roots":
-            self.roots = "\n".join(root["RootCert"] for root in data["Roots"] or ()).encode()
-            self._trust_domain = data["TrustDomain"].lower()
-        elif plan.type == "connect_leaf":
-            self.leaf = (data["CertPEM"].encode(), data["PrivateKeyPEM"].encode())
+class MeshIdentity:
+    """
+    The subscriptions for the credentials of one service. Servers, callers and proxies of a process share their values.
+
+    @ivar defaults: those of C{proxy-defaults} and C{service-defaults}, which are among the C{keys}.
+    """
+
+    def __init__(self, service: str, proxy_id: str = "", now_utc: Callable[[], float] = time.time) -> None:
+        """
+        Name the subscriptions.
+
+        @param proxy_id: that of a built-in proxy's registration. The agent then keeps all that this proxy needs.
+        @param now_utc: returns seconds since 1970.
+        """
+        self.service = service
+        self._now_utc = now_utc
+        self._leaf = MeshSubscription(kind=kinds.LEAF, name=service, proxy_id=proxy_id)
+        self._basic = MeshSubscription(kind=kinds.ROOTS), self._leaf, MeshSubscription(kind=kinds.MESH, name="mesh")
+        self.defaults = (
+            MeshSubscription(kind=kinds.PROXY_DEFAULTS, name="global"),
+            MeshSubscription(kind=kinds.SERVICE_DEFAULTS, name=service),
+        )
+        self.keys = (*self._basic, *self.defaults)
+
+    def credentials(self, view: PlaneView, *, needs_defaults: bool = True) -> MeshCredentials:
+        """
+        Return the present credentials.
+
+        @raise Unavailable: they are missing, or the certificate has ended. See L{PlaneView.values}.
+        """
+        if needs_defaults:
+            values = view.values(*self.keys)
         else:
-            self.requirements.update(plan, data)
-        if self.leaf is None or not self.roots or not self.requirements.has_mesh:
-            return None
-        try:
-            identity = pair(*self.leaf)._replace(trusted=certificates(self.roots))
-        except TLSUnusable as error:
-            self._log.error("The agent sent invalid certificates: {error}", error=error)
-            return None
-        self.outgoing = OutgoingTLS(identity, "", self.requirements.limits(OUTBOUND))
-        return identity
+            values = [*view.values(*self._basic), *(view.subscribe(key).value or NO_ENTRY for key in self.defaults)]
+        credentials = view.derived(self._leaf, partial(MeshCredentials, self.service), *values)
+        if credentials.expires_at <= self._now_utc():
+            cause = f"the agent is away: {view.plane.absence}" if view.plane.absence else "the agent has no new one"
+            raise UnusableCertificate(f"the certificate of {self.service} has ended, and {cause}")
+        return credentials

@@ -2,74 +2,60 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from bisect import bisect
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from itertools import accumulate
+from random import Random
 from typing import Any
 
-from txconsul.client.connection import Connection, is_filtered
-from txconsul.client.errors import ClientError, Refused
-from txconsul.client.operations import Asynchronous, Part, operation
-from txconsul.client.reads import ReadOptions
 from txconsul.client.services import Instance
-from txconsul.client.watch import Watch
-from txconsul.codec.apipath import api_path
-from txconsul.net.http.response import Response
-from txconsul.watches.plan import Plan
-
-#: Seconds for a server to confirm the first response of the agent's cache.
-CONFIRM_SECONDS = 1.0
+from txconsul.records.mesh.subscriptions import InstanceRow
 
 
-class MeshInstances(Part[Asynchronous]):
-    """One query for instances."""
+class InstanceGroup:
+    """The instances of one update, in the agent's order. To choose one takes the same time however many there are."""
 
-    def __init__(self, connection: Connection, service: str, options: ReadOptions, tag: str, near: str = "") -> None:
-        super().__init__(connection)
-        params = {"passing": "1", **({"near": near} if near else {})}
-        self._plan = Plan("service", api_path("/v1/health/connect", service), params, lambda rows: _fields(rows, tag))
-        self._needed = f"the token needs 'service:read' on \"{service}\" and its proxies, and 'node:read'"
-        self._options = options
+    def __init__(self, rows: Sequence[InstanceRow]) -> None:
+        self.rows = rows
 
-    @operation
-    async def healthy(self) -> list[Instance]:
-        """Read the instances."""
-        response = await self._options.read(self._connection, self._plan.path, self._plan.params, allowed=(403,))
-        if response.headers.get("x-cache") == "MISS":  # Consul fills its cache from a snapshot that may be 10 s old
-            params = {**self._plan.params, **self._options.params}
-            params.pop("cached", None)
-            with suppress(ClientError):
-                response = await self._connection.request("GET", self._plan.path, params, timeout=CONFIRM_SECONDS)
-        await self._require_permission(response)
-        return _to_instances(self._plan.shape(response.json()))
+    @cached_property
+    def _weight_sums(self) -> list[int]:
+        return [*accumulate(max(row[-1], 0) for row in self.rows)]
 
-    def watch(self) -> Watch[list[Instance]]:
-        """Return the instances, and then each change."""
-        return Watch(self._connection, self._plan, _to_instances, self._require_permission, self._options)
+    @property
+    def has_weight(self) -> bool:
+        """Return whether any instance has a weight above 0. Envoy takes the others for unhealthy."""
+        return bool(self.rows and self._weight_sums[-1])
 
-    async def _require_permission(self, response: Response) -> None:
-        if response.status == 403:  # agents do not name the permission for this route
-            raise Refused(403, f"{response.text.strip()}: {self._needed}")
-        if is_filtered(response) and response.body.strip() == b"[]":
-            raise Refused(403, f"Permission denied: {self._needed}")
+    def in_order(self, *, weighted: bool) -> Iterator[Instance]:
+        """Yield the instances as the agent has sorted them. @param weighted: leave out those with weight 0."""
+        return (Instance(*row[:-1]) for row in self.rows if row[-1] > 0 or not weighted)
 
-
-def instances_in(rows: Iterable[Mapping[str, Any]] | None) -> list[Instance]:
-    """Convert rows of the health API. A sidecar gets the name of its service. Gateways are left out."""
-    return _to_instances(_fields(rows))
+    def at_random(self, random: Random, *, weighted: bool) -> Iterator[Instance]:
+        """Yield the instances in random order. @param weighted: choose the first by weight, and none with weight 0."""
+        rows = self.rows
+        if not (self.has_weight if weighted else rows):
+            return
+        sums = self._weight_sums if weighted else range(1, len(rows) + 1)
+        first = bisect(sums, random.randrange(sums[-1]))
+        yield Instance(*rows[first][:-1])
+        others = [row for place, row in enumerate(rows) if place != first and (row[-1] > 0 or not weighted)]
+        random.shuffle(others)
+        yield from (Instance(*row[:-1]) for row in others)
 
 
-def _to_instances(fields: Any) -> list[Instance]:
-    return [Instance(*values) for values in fields]
-
-
-def _fields(rows: Iterable[Mapping[str, Any]] | None, tag: str = "") -> list[list[Any]]:
-    fields = []
-    for row in rows or ():
-        node, service = row["Node"], row["Service"]
-        if tag and tag.lower() not in map(str.lower, service.get("Tags") or ()):  # the route ignores tags
-            continue
+def rows_in(health: Iterable[Mapping[str, Any]] | None, tag: str = "") -> list[InstanceRow]:
+    """Convert a response of the health API. A sidecar gets the name of its service. Gateways are left out."""
+    rows = []
+    for entry in health or ():
+        node, service = entry["Node"], entry["Service"]
+        statuses = [check["Status"] for check in entry.get("Checks") or ()]
+        has_tag = not tag or tag.lower() in map(str.lower, service.get("Tags") or ())  # the route ignores tags
         is_native = (service.get("Connect") or {}).get("Native")
-        if name := service["Service"] if is_native else (service.get("Proxy") or {}).get("DestinationServiceName"):
-            address = service["Address"] or node["Address"]
-            fields.append([name, service["ID"], address, service.get("Port", 0), node["Node"], node["Datacenter"]])
-    return fields
+        name = service["Service"] if is_native else (service.get("Proxy") or {}).get("DestinationServiceName")
+        if name and has_tag and "critical" not in statuses:
+            address, port = service["Address"] or node["Address"], service.get("Port", 0)
+            weight = (service.get("Weights") or {}).get("Warning" if "warning" in statuses else "Passing", 1)
+            rows.append((name, service["ID"], address, port, node["Node"], node["Datacenter"], weight))
+    return rows

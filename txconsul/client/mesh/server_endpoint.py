@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred, DeferredLock, maybeDeferred
@@ -12,16 +13,16 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from txconsul.client.client import Client
-from txconsul.client.connection import ClientOptions
-from txconsul.client.mesh.accepting import ADMISSION_SECONDS, AcceptingFactory
-from txconsul.client.mesh.identity import MeshIdentity
-from txconsul.client.mesh.local_agent import ProxyAgent
-from txconsul.client.registration import DRAIN, TTL, Registration
+from txconsul.client.mesh.accepting import AcceptingFactory
+from txconsul.client.mesh.admission import Admission
+from txconsul.client.mesh.credentials import MeshIdentity
+from txconsul.client.mesh.descriptions import client_on
+from txconsul.client.mesh.native_instance import NativeInstance
+from txconsul.client.registration import DRAIN, TTL
 from txconsul.net.interfaces import IReactor
-from txconsul.net.reactor import ReactorNetwork
 
-#: For the watches and authorizations of a port. They neither wait for the application's requests nor delay them.
-_OPTIONS = ClientOptions(timeout=ADMISSION_SECONDS, idle_max=4, watches_max=1, is_blocking=False)
+#: The kinds of endpoints that have no IP address, or TLS of their own.
+_UNUSABLE = ("unix", "stdio", "ssl", "tls", "mesh")
 
 _log = Logger("txconsul.proxy")
 
@@ -50,14 +51,13 @@ class MeshServerEndpoint:
         The other arguments are as for L{Services.registered<txconsul.client.services.Services.registered>}.
 
         @param endpoint: where to listen. It must have an IP address and a port.
+        @param id: by default the name, the address if there is one, and the port.
         @param address: by default that of the endpoint; that of the node if it listens on all.
         """
         self._client = client
         self._service = service
         self._endpoint = endpoint
-        self._fields = {"ID": id, "Address": address, "Tags": tags, "Meta": dict(meta or {})}
-        self._drain = drain
-        self._ttl = ttl
+        self._instance = partial(NativeInstance, id=id, address=address, tags=tags, meta=meta, drain=drain, ttl=ttl)
 
     def listen(self, protocolFactory: IProtocolFactory) -> Deferred[IListeningPort]:
         """
@@ -71,31 +71,21 @@ class MeshServerEndpoint:
         ready: Deferred[None] = Deferred()
 
         def on_change() -> None:
-            if identity.can_authorize and not ready.called:
+            if not ready.called and not admission.refusal():
                 ready.callback(None)
 
-        agent = ProxyAgent(self._client.network, self._client._connection.with_options(_OPTIONS))
-        identity = MeshIdentity(agent, self._service, on_change)
-        port = await self._endpoint.listen(AcceptingFactory(factory, identity, agent.network.clock))
+        connection, clock = self._client._connection, self._client.network.clock
+        admission = Admission(connection, MeshIdentity(self._service), clock, on_change)
+        port = await self._endpoint.listen(AcceptingFactory(factory, admission, clock))
         try:
-            registration = self._registration(port.getHost())
+            bound: Any = port.getHost()
+            if not hasattr(bound, "port"):
+                raise ValueError(f"mesh:{self._service} needs an endpoint with an IP address and a port, not {bound}")
+            instance = self._instance(connection, self._service, bound.host, bound.port)
         except Exception:
             await maybeDeferred(port.stopListening)
             raise
-        return _MeshPort(port, agent, identity, ready, registration)
-
-    def _registration(self, bound: Any) -> Registration:
-        if not hasattr(bound, "port"):
-            raise ValueError(f"mesh:{self._service} needs an endpoint with an IP address and a port, not {bound}")
-        definition = {
-            "Name": self._service,
-            "ID": f"{self._service}-{bound.port}",
-            "Address": "" if bound.host in ("0.0.0.0", "::") else bound.host,
-            "Port": bound.port,
-            "Connect": {"Native": True},
-            **{name: value for name, value in self._fields.items() if value},
-        }
-        return Registration(self._client._connection, definition, self._drain, self._ttl)
+        return _MeshPort(port, admission, ready, instance, clock)
 
 
 @implementer(IListeningPort)
@@ -103,29 +93,23 @@ class _MeshPort:
     """A port that is registered while it listens. It also stops with the reactor, as Twisted's ports do."""
 
     def __init__(
-        self,
-        port: IListeningPort,
-        agent: ProxyAgent,
-        identity: MeshIdentity,
-        ready: Deferred[None],
-        registration: Registration,
+        self, port: IListeningPort, admission: Admission, ready: Deferred[None], instance: NativeInstance, clock: object
     ) -> None:
-        self.registration = registration
+        self.registration = instance.registration
         self._port = port
-        self._agent = agent
-        self._identity = identity
+        self._admission = admission
+        self._instance = instance
         self._stopping = DeferredLock()
-        self._reactor: Any = IReactorCore(agent.network.clock, None)
+        self._reactor: Any = IReactorCore(clock, None)
         self._trigger = self._reactor and self._reactor.addSystemEventTrigger("before", "shutdown", self._on_shutdown)
-        identity.proxy_id = registration.id  # a native service is its own proxy
-        identity.startService()
+        admission.startService()
         self._registered = Deferred.fromCoroutine(self._stay_registered(ready))
 
     def getHost(self) -> IAddress:
         return self._port.getHost()
 
     def startListening(self) -> None:
-        if not self._identity.running:
+        if not self._admission.running:
             raise RuntimeError("a port of the mesh cannot be started again: call the endpoint's listen")
 
     def stopListening(self) -> Deferred[None]:
@@ -140,26 +124,55 @@ class _MeshPort:
     async def _stay_registered(self, ready: Deferred[None]) -> None:
         try:
             await ready
-            _log.info("Accepting connections from the mesh for {service}", service=self._identity.service)
-            await self.registration.hold()
+            _log.info("Accepting connections from the mesh for {service}", service=self._admission.service)
+            await self._instance.hold()
         except CancelledError:
             pass
         except Exception:
             _log.failure("{id} is not registered", id=self.registration.id)
 
     async def _stop(self) -> None:
-        if self._identity.running:
+        if self._admission.running:
             self._registered.cancel()
             await self._registered
             await maybeDeferred(self._port.stopListening)
-            self._identity.stopService()
-            await self._agent.close()
+            await self._admission.stopService()
 
 
-def of_description(reactor: IReactor, service: str = "", /, *args: str, **kwargs: str) -> MeshServerEndpoint:
-    """Return the endpoint for C{mesh:SERVICE:ENDPOINT}. The agent is that of the environment; see L{Client}."""
+def of_description(
+    reactor: IReactor,
+    service: str = "",
+    /,
+    *args: str,
+    id: str = "",
+    address: str = "",
+    tags: str = "",
+    meta: str = "",
+    **kwargs: str,
+) -> MeshServerEndpoint:
+    """
+    Return the endpoint for C{mesh:SERVICE:ENDPOINT}. The agent is that of the environment; see L{Client}.
+
+    @param tags: separated by commas, like the pairs C{KEY=VALUE} of C{meta}.
+    @param kwargs: for the inner endpoint.
+    """
     if not service or not args or args[0].isdecimal():
         raise ValueError("a server in the mesh needs a service and an endpoint, as in mesh:web:tcp:8443")
+    if args[0].lower() in _UNUSABLE or kwargs.get("domain") == "UNIX":
+        raise ValueError(
+            f"mesh:{service} needs an endpoint with an IP address and a port, and adds TLS itself, as in"
+            f" mesh:web:tcp:8443. It cannot use {args[0]}:"
+        )
+    pairs = [item.partition("=") for item in _items(meta)]
+    if not all(name and equals for name, equals, _ in pairs):
+        raise ValueError(f"meta needs pairs KEY=VALUE, separated by commas, not {meta!r}")
     named = (f"{name}={quoteStringArgument(value)}" for name, value in kwargs.items())
     endpoint = serverFromString(reactor, ":".join([*map(quoteStringArgument, args), *named]))
-    return MeshServerEndpoint(Client(network=ReactorNetwork(reactor), idle_max=0), service, endpoint)
+    fields = {name: value for name, _, value in pairs}
+    return MeshServerEndpoint(
+        client_on(reactor), service, endpoint, id=id, address=address, tags=_items(tags), meta=fields
+    )
+
+
+def _items(text: str) -> list[str]:
+    return [*filter(None, map(str.strip, text.split(",")))]

@@ -16,14 +16,9 @@ _CURVES = {"P-256": "prime256v1", "P-384": "secp384r1", "P-521": "secp521r1"}
 
 
 class MeshDestination(NamedTuple):
-    """
-    Requests with equal values may share connections.
-
-    @ivar version: differs after each change of the credentials.
-    """
+    """Requests with equal values may share connections. The credentials are another object after each change."""
 
     credentials: MeshCredentials
-    version: object
     service: str
     datacenter: str
 
@@ -34,7 +29,6 @@ class MeshDestination(NamedTuple):
         @raise Unavailable: it cannot keep the limits of the C{mesh} entry.
         """
         credentials, context = self.credentials, _Context(ssl.PROTOCOL_TLS_CLIENT)
-        assert credentials.leaf is not None
         context.destination, context.check_hostname = self, False
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.load_verify_locations(cadata=credentials.roots.decode())
@@ -60,7 +54,7 @@ def _apply(limits: TLSLimits, context: ssl.SSLContext) -> None:
 
 
 def _verify(connection: Any) -> None:
-    credentials, _, service, datacenter = connection.context.destination
+    credentials, service, datacenter = connection.context.destination
     uris = [value for kind, value in connection.getpeercert().get("subjectAltName", ()) if kind == "URI"]
     try:
         credentials.verify(uris, service, datacenter)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import random
-import time
 from typing import TYPE_CHECKING
 
 import httpx
@@ -15,8 +13,6 @@ from txconsul.dns.query_names import ParsedName, parse
 if TYPE_CHECKING:
     from txconsul.client.mesh.ssl_contexts import MeshDestination
 
-#: Seconds for which other instances are preferred after a failure.
-AVOID_SECONDS = 5.0
 #: The methods without an effect (RFC 9110, 9.2.1). A repeated PUT or DELETE could undo a write of another caller.
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})
 _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout)
@@ -62,14 +58,11 @@ class Attempts:
         """
         @return: the request for an instance.
         @raise NoHealthyInstance: there is none.
-        @raise TxconsulError: the caller cannot connect in the mesh.
         """
         result, name = self._instances.result, self._name
-        if (source := self._instances.source) is not None:
-            datacenter = result[0].datacenter if result and not isinstance(result, str) else ""
-            self.destination = source.destination(name.name, datacenter)
-        if addresses := self._addresses():
-            return self._request_for_one_of(addresses)
+        if (address := self._choose(repeats=False)) is not None:
+            self.destination = self._instances.destination
+            return self._request_for(address)
         wanted = {"tag": name.tag, "port": name.port, "dc": name.datacenter}
         service = f"service {name.name!r}" + "".join(f" {key}={value}" for key, value in wanted.items() if value)
         cause = f"cannot be looked up: {result}" if isinstance(result, str) else "has no healthy instance"
@@ -81,25 +74,31 @@ class Attempts:
         @raise httpx.TransportError: the same error, if no other attempt is safe or left.
         """
         if isinstance(error, _NOT_CONNECTED + _CONNECTION_LOST):
-            self._avoid(self._tried[-1])
-        addresses = self._addresses()
-        others = [address for address in addresses if address not in self._tried]
-        if len(self._tried) < self._limit:
-            if isinstance(error, _NOT_CONNECTED) and others:  # nothing was sent, and the body was not read
-                return self._request_for_one_of(others)
-            if isinstance(error, _CONNECTION_LOST) and addresses and self._can_be_repeated():
-                return self._request_for_one_of(others or addresses)  # the same address may have other workers
+            self._instances.failed.add(self._tried[-1])
+        is_lost = isinstance(error, _CONNECTION_LOST) and self._can_be_repeated()
+        is_safe = is_lost or isinstance(error, _NOT_CONNECTED)  # then nothing was sent, and the body was not read
+        if is_safe and len(self._tried) < self._limit and (address := self._choose(repeats=is_lost)) is not None:
+            return self._request_for(address)
         error.add_note("instances tried: " + ", ".join(f"{host} port {port}" for host, port in self._tried))
         raise error
 
     def _can_be_repeated(self) -> bool:
         return self._request.method in _SAFE_METHODS and isinstance(self._request.stream, httpx.ByteStream)
 
-    def _addresses(self) -> list[Address]:
-        result = self._instances.result
-        if isinstance(result, str):
-            return []
-        return [(instance.address, port) for instance in result if (port := self._port(instance))]
+    def _choose(self, *, repeats: bool) -> Address | None:
+        """
+        Return an address that was not tried, and if possible one without a recent failure.
+
+        @param repeats: if all were tried, return one of them. It may have other workers.
+        """
+        failed, worse = self._instances.failed.present(), []
+        for instance in self._instances.candidates():
+            address = instance.address, self._port(instance)
+            if address[1] and address not in self._tried and address not in failed:
+                return address
+            if address[1] and (repeats or address not in self._tried):
+                worse.append(address)
+        return min(worse, key=lambda address: (address in self._tried, address in failed), default=None)
 
     def _port(self, instance: Instance) -> int:
         """The port of the URL comes first, as with DNS. 0 if the instance lacks the named port."""
@@ -110,18 +109,9 @@ class Attempts:
                 return 0
         return url.port or port or (443 if url.scheme == "https" else 80)
 
-    def _avoid(self, address: Address) -> None:
-        # Other threads read the dictionary, so it is replaced, not changed.
-        self._instances.failed = {**self._recent_failures(), address: time.monotonic()}
-
-    def _recent_failures(self) -> dict[Address, float]:
-        since = time.monotonic() - AVOID_SECONDS
-        return {address: when for address, when in self._instances.failed.items() if when > since}
-
-    def _request_for_one_of(self, addresses: list[Address]) -> httpx.Request:
-        failed, request = self._recent_failures(), self._request
-        host, port = random.choice([address for address in addresses if address not in failed] or addresses)
-        self._tried.append((host, port))
+    def _request_for(self, address: Address) -> httpx.Request:
+        request, (host, port) = self._request, address
+        self._tried.append(address)
         name = tls_name(request)
         return httpx.Request(
             request.method,

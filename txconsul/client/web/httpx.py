@@ -23,6 +23,7 @@ from txconsul.errors import TxconsulError
 
 if TYPE_CHECKING:
     from txconsul.client.mesh.ssl_contexts import MeshDestination
+    from txconsul.client.web.mesh_lists import MeshLists
 
     #: What the connections of a pool were verified for.
     _Name = str | MeshDestination
@@ -88,6 +89,7 @@ class _Transport(Generic[Pool]):
         self,
         *,
         source: str | None = None,
+        routing: bool = False,
         make_client: Callable[[], Client] = Client,
         domain: str = "consul",
         attempts: int = ATTEMPTS,
@@ -98,6 +100,7 @@ class _Transport(Generic[Pool]):
         Make a transport that starts its watches at the first request.
 
         @param source: the caller's own service. With it, services are called in the mesh, with its certificate.
+        @param routing: in the mesh, obey the resolver and the splitter of each service.
         @param make_client: makes the client for the watches, which the transport closes.
         @param domain: the end of the names of services.
         @param attempts: for one request; with 1, none is sent again.
@@ -109,6 +112,8 @@ class _Transport(Generic[Pool]):
                 raise ValueError(f"{argument} must be at least 1, not {value}")
         if source == "":
             raise ValueError("source must be the name of a service")
+        if routing and source is None:
+            raise ValueError("routing needs source, since it applies only in the mesh")
         self._source = source
         self._domain = domain.strip(".").lower()
         self._attempts = attempts
@@ -119,7 +124,13 @@ class _Transport(Generic[Pool]):
             return pool_class(**{**options, **own})
 
         self._pools: _Pools[Pool] = _Pools(make_pool, watches_max)
-        self._lists = InstanceLists(make_client, watches_max, source)
+        self._lists: InstanceLists | MeshLists
+        if source is None:
+            self._lists = InstanceLists(make_client, watches_max)
+        else:
+            from txconsul.client.web import mesh_lists  # it loads Twisted
+
+            self._lists = mesh_lists.MeshLists(make_client, source, routing=routing)
         weakref.finalize(self, self._lists.close, wait=False).atexit = False
 
     def _service_of(self, request: httpx.Request) -> ParsedName | None:
@@ -159,8 +170,7 @@ class ConsulTransport(_Transport[httpx.HTTPTransport], httpx.BaseTransport):
         with suppress(TimeoutError):
             instances.ready.result(_connect_timeout(request))
         attempts = Attempts(request, name, instances, self._attempts)
-        with _as_connect_error(request):
-            attempt = attempts.first()
+        attempt = attempts.first()
         while True:
             try:
                 return self._send(attempt, attempts.destination or tls_name(attempt))
@@ -202,8 +212,7 @@ class AsyncConsulTransport(_Transport[httpx.AsyncHTTPTransport], httpx.AsyncBase
             with suppress(TimeoutError):
                 await asyncio.wait_for(asyncio.wrap_future(instances.ready), _connect_timeout(request))
         attempts = Attempts(request, name, instances, self._attempts)
-        with _as_connect_error(request):
-            attempt = attempts.first()
+        attempt = attempts.first()
         while True:
             try:
                 return await self._send(attempt, attempts.destination or tls_name(attempt))

@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 import os
+import random
 import threading
+import time
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, NamedTuple
 
-from txconsul.client import Client, ClientError, Instance, Watch
+from txconsul.client import Client, ClientError, Instance
 from txconsul.client.connection import ADDRESS_READERS
-from txconsul.client.mesh.instances import MeshInstances
-from txconsul.client.reads import ReadOptions
 from txconsul.client.runtime.call import BlockingCall
 from txconsul.client.runtime.tasks import Task
 
 if TYPE_CHECKING:
-    from txconsul.client.mesh.source import SourceIdentity
+    from txconsul.client.mesh.ssl_contexts import MeshDestination
 
 #: Seconds after a lookup has failed.
 RETRY_SECONDS = 1.0
+#: Seconds for which other instances are preferred after a failure.
+AVOID_SECONDS = 5.0
 
 Address = tuple[str, int]
 
@@ -33,22 +35,38 @@ class InstanceQuery(NamedTuple):
     datacenter: str
 
 
+class RecentFailures:
+    """The addresses at which requests have failed in the last seconds. Threads can share it."""
+
+    def __init__(self) -> None:
+        self._times: dict[Address, float] = {}
+
+    def add(self, address: Address) -> None:
+        """Note a failure."""
+        self._times = {**self.present(), address: time.monotonic()}  # replaced, since other threads read it
+
+    def present(self) -> dict[Address, float]:
+        """Return the times of the failures, by their addresses."""
+        since = time.monotonic() - AVOID_SECONDS
+        return {address: when for address, when in self._times.items() if when > since}
+
+
 class InstanceList:
     """
     The result of one watch.
 
     @ivar ready: is done as soon as there are instances or an error. Those who wait for it cannot cancel it.
     @ivar result: the last known instances, or why there are none.
-    @ivar failed: when a request last failed, for each address.
-    @ivar source: the caller's identity, if these are instances in the mesh.
+    @ivar destination: what the other side must prove to be, if these are instances in the mesh.
     """
 
-    def __init__(self, source: SourceIdentity | None = None) -> None:
-        self.source = source
+    destination: MeshDestination | None = None
+
+    def __init__(self, failed: RecentFailures) -> None:
+        self.failed = failed
         self.ready: Future[None] = Future()
         self.ready.set_running_or_notify_cancel()
         self.result: Sequence[Instance] | str = "the agent has not responded yet"
-        self.failed: dict[Address, float] = {}
 
     def update(self, result: Sequence[Instance] | str) -> None:
         """Replace the result."""
@@ -56,18 +74,19 @@ class InstanceList:
         if not self.ready.done():
             self.ready.set_result(None)
 
+    def candidates(self) -> Iterator[Instance]:
+        """Yield the instances in the order in which a request tries them."""
+        instances = () if isinstance(self.result, str) else self.result
+        if instances:
+            yield (first := random.choice(instances))
+            yield from (one for one in random.sample(instances, len(instances)) if one is not first)
+
 
 class InstanceLists:
     """Runs the watches in the client's thread. An event loop of its own would not work with gevent."""
 
-    def __init__(self, make_client: Callable[[], Client], watches_max: int, source: str | None = None) -> None:
-        """
-        Begin without watches.
-
-        @param watches_max: a further watch ends the one that was not used for the longest time.
-        @param source: the caller's service in the mesh; None for instances outside the mesh.
-        """
-        self._source = source
+    def __init__(self, make_client: Callable[[], Client], watches_max: int) -> None:
+        """@param watches_max: a further watch ends the one that was not used for the longest time."""
         self._make_client = make_client
         self._watches_max = watches_max
         self._process = os.getpid()
@@ -84,10 +103,10 @@ class InstanceLists:
                 self._lists.move_to_end(query)
                 return self._lists[query]
             if self._watches is None:
-                self._watches = _Watches(self._make_client(), self._source)
+                self._watches = _Watches(self._make_client())
             if len(self._lists) >= self._watches_max:
                 self._watches.end_watch(self._lists.popitem(last=False)[1])
-            found = self._lists[query] = InstanceList(self._watches.source)
+            found = self._lists[query] = InstanceList(RecentFailures())
             self._watches.start_watch(query, found)
             return found
 
@@ -110,16 +129,10 @@ class InstanceLists:
 class _Watches:
     """Tasks in the runtime of one client. Other threads call the public methods."""
 
-    def __init__(self, client: Client, source: str | None) -> None:
+    def __init__(self, client: Client) -> None:
         self._client = client
         self._runtime = client._connection.runtime
         self._tasks: dict[InstanceList, Task[None]] = {}
-        self.source: SourceIdentity | None = None
-        if source is not None:
-            from txconsul.client.mesh import source as mesh  # it loads Twisted
-
-            self.source = mesh.SourceIdentity(client._connection, source)
-            self._runtime.submit(self.source.follow)
 
     def start_watch(self, query: InstanceQuery, found: InstanceList) -> None:
         """Keep a list current."""
@@ -154,33 +167,16 @@ class _Watches:
             task.cancel()
         await self._client.close()
 
-    def _readers(
-        self, query: InstanceQuery
-    ) -> tuple[Callable[[], Awaitable[list[Instance]]], Callable[[], Watch[list[Instance]]]]:
-        """Return functions that read the instances, and that watch them."""
-        services, (name, tag, datacenter) = self._client.services, query
-        if self.source is None:
-            return (
-                lambda: services.healthy(name, tag=tag, datacenter=datacenter, consistency="stale"),
-                lambda: services.watch(name, tag=tag, datacenter=datacenter, consistency="stale"),
-            )
-        options = ReadOptions("cached", None, datacenter, has_cache=True)
-        instances = MeshInstances(self._client._connection, name, options, tag)
-        return instances.healthy, instances.watch
-
     async def _watch(self, query: InstanceQuery, found: InstanceList) -> None:
-        read, start_watch = self._readers(query)
+        services, (name, tag, datacenter) = self._client.services, query
         while True:
             try:
-                if self.source is not None:
-                    await self.source.refresh()
-                    self.source.require(query.service)
                 if isinstance(found.result, str):
                     # A watch would wait for an agent that is down, and requests would not learn the cause.
-                    instances = await read()
+                    instances = await services.healthy(name, tag=tag, datacenter=datacenter, consistency="stale")
                     if instances:  # otherwise the watch tells whether a permission is missing
                         found.update(instances)
-                watch = start_watch()
+                watch = services.watch(name, tag=tag, datacenter=datacenter, consistency="stale")
                 while True:
                     found.update(await watch._next())
             except Exception as error:

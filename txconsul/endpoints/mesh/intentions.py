@@ -320,6 +320,12 @@ def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) 
     return store.config_entries.index, [about(entry.name) for entry in entries]
 
 
+def allows_by_default(server: DoorContext, authorizer: Authorizer) -> bool:
+    """Return whether a service may connect to another if no intention applies."""
+    policy = server.agent.intention_policy
+    return policy == "allow" if policy else authorizer.default
+
+
 @server("Intention.Check", IntentionQueryRequest, Rule.READ, reply=IntentionQueryCheckResponse, reads_state=True)
 def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Authorizer) -> IntentionQueryCheckResponse:
     """
@@ -335,8 +341,7 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
         raise InvalidRequest(f"unsupported SourceType: {quote(pair.source_type)}")
     if pair.destination_name:
         authorizer.require("read", "service", pair.destination_name)
-    policy = server.agent.intention_policy
-    default = policy == "allow" if policy else authorizer.default
+    default = allows_by_default(server, authorizer)
     decision = server.store.intentions.decision(pair.source_name, pair.destination_name, default)
     return IntentionQueryCheckResponse(allowed=decision.allowed)
 
@@ -378,10 +383,11 @@ def _decide_connection(
     names = (source.service, ANY)
     match = next((row for row in matches if row.source_name in names and not row.source_peer), None)
     if match is None:
-        policy = server.agent.intention_policy
         authorization = ConnectAuthorization(
-            authorized=policy == "allow" if policy else authorizer.default,
-            reason="Default intention policy" if policy else "Default behavior configured by ACLs",
+            authorized=allows_by_default(server, authorizer),
+            reason="Default intention policy"
+            if server.agent.intention_policy
+            else "Default behavior configured by ACLs",
         )
     else:
         layer = 7 if match.permissions else 4

@@ -35,6 +35,7 @@ class ClientSettings(NamedTuple):
     @ivar auth: user and password for HTTP's basic authentication.
     @ivar server_name: expected in the agent's certificate; empty for the host of the address.
     @ivar params: parameters of every request: dc, ns, partition, stale.
+    @ivar token_file: the absolute path from which the token was read; empty if it was given in another way.
     """
 
     address: str = _DEFAULT_ADDRESS
@@ -50,6 +51,14 @@ class ClientSettings(NamedTuple):
     server_name: str = ""
     verify: bool = True
     params: tuple[tuple[str, str], ...] = ()
+    token_file: str = ""
+
+    def with_present_token(self) -> ClientSettings:
+        """Return the settings with the token that C{token_file} has now. A missing or empty file changes nothing."""
+        try:
+            return self._replace(token=_token_of_file(self.token_file) or self.token) if self.token_file else self
+        except BadSettings:
+            return self
 
     @property
     def host(self) -> str:
@@ -95,12 +104,14 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
         "partition": flag_or_variable("partition", "CONSUL_PARTITION"),
     }
     user, _, password = environment.get("CONSUL_HTTP_AUTH", "").partition(":")
+    token, token_file = _token(flags, environment)
     return ClientSettings(
         address=address,
         scheme=scheme,
         unix=unix,
         prefix=prefix,
-        token=_token(flags, environment),
+        token=token,
+        token_file=token_file and os.path.abspath(token_file),
         auth=(user, password) if user or password else None,
         ca_file=flag_or_variable("ca-file", "CONSUL_CACERT"),
         ca_path=flag_or_variable("ca-path", "CONSUL_CAPATH"),
@@ -147,17 +158,11 @@ def _split_address(address: str, scheme: str) -> tuple[str, str, str, bool]:
     return "https" if word == "https" else scheme, host, (slash + path).rstrip("/"), False
 
 
-def _token(flags: Mapping[str, object], environment: Mapping[str, str]) -> str:
-    """The first of -token-file, -token, CONSUL_HTTP_TOKEN_FILE and CONSUL_HTTP_TOKEN."""
-    file_flag, flag = flags.get("token-file"), flags.get("token")
-    variable_file, variable = environment.get("CONSUL_HTTP_TOKEN_FILE", ""), environment.get("CONSUL_HTTP_TOKEN", "")
-    if file_flag:
-        return _token_of_file(str(file_flag)) or str(flag or variable)
-    if flag:
-        return str(flag)
-    if variable_file:
-        return _token_of_file(variable_file) or variable
-    return variable
+def _token(flags: Mapping[str, object], environment: Mapping[str, str]) -> tuple[str, str]:
+    """Return the first of -token-file, -token, CONSUL_HTTP_TOKEN_FILE and CONSUL_HTTP_TOKEN, and the file's name."""
+    flag = str(flags.get("token") or "")
+    file = str(flags.get("token-file") or ("" if flag else environment.get("CONSUL_HTTP_TOKEN_FILE", "")))
+    return (file and _token_of_file(file)) or flag or environment.get("CONSUL_HTTP_TOKEN", ""), file
 
 
 def _token_of_file(name: str) -> str:

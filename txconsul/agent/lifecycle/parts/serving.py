@@ -28,6 +28,7 @@ from txconsul.agent.links import transports_in_use
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.http import http_routes, http_settings
 from txconsul.agent.listeners.listeners import Listeners
+from txconsul.agent.mesh.subscription_streams import SubscriptionStreams
 from txconsul.agent.monitoring.debug_config import CurrentDebugConfig
 from txconsul.agent.timeline.collector import TimelineCollector
 from txconsul.agent.tokens.default_token import with_token
@@ -95,6 +96,8 @@ class ServingParts:
         self.introspection = self._make_introspection(reloading)
         self.listeners = self._make_listeners(self.api, self.auditing, self.introspection)
         examiner = self._make_examiner(self.listeners)
+        streams = SubscriptionStreams(context, requests.cache, translates_addresses=configuration.translate_wan_addrs)
+        streams.setServiceParent(basic.parent)
         context.agent = AgentContext(
             pools=cluster.pools,
             services=local.registrations,
@@ -103,6 +106,7 @@ class ServingParts:
             cache=requests.cache,
             leaves=requests.leaves,
             builtin_proxy_runs=lambda id, service, token: self._proxies.builtin_proxy_runs(id, service, token),
+            subscribe=streams.open,
             defaults_known=local.entries.when_known,
             introspection=self.introspection,
             introduction=cluster.tls.introduction if configuration.auto_encrypt.allow_tls else None,

@@ -1,4 +1,4 @@
-"""Sets the Python client up for the requests and watches of the built-in proxy and of C{mesh:} servers."""
+"""Sets the Python client up for the requests and watches of the built-in proxy."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from twisted.logger import Logger
 
 from txconsul.client.connection import ClientOptions, Connection, Params
 from txconsul.client.errors import ClientError
+from txconsul.client.mesh.polling import WATCH_SECONDS
 from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.watch import Watch
 from txconsul.errors import Unavailable
@@ -19,12 +20,10 @@ from txconsul.interfaces import INetwork
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.response import Response
 from txconsul.watches.change_detection import BadResponse
-from txconsul.watches.plan import Plan, parse
+from txconsul.watches.plan import parse
 
 #: No request waits for another, so that a slow upstream does not delay other connections.
 _OPTIONS = ClientOptions(timeout=10.0, idle_max=0, watches_max=1, is_blocking=False, requests_max=sys.maxsize)
-#: The timeout for blocking queries, in seconds. The agent ends them long before.
-WATCH_SECONDS = 3600.0
 #: The longest pause after a failed query, so that a proxy is current soon after an outage.
 RETRY_SECONDS_MAX = 5.0
 
@@ -33,27 +32,17 @@ _log = Logger("txconsul.proxy")
 
 class ProxyAgent(Part[Asynchronous]):
     """
-    The agent of a proxy, or of a server that does a proxy's work itself.
+    The agent of a proxy.
 
     @ivar network: the network of the agent and of all other connections.
     """
 
-    def __init__(self, network: INetwork, agent: ClientSettings | Connection) -> None:
-        """
-        Use a connection to the agent, or make one from settings.
-
-        @param agent: with settings, C{HTTP_PROXY} is ignored.
-        """
-        if not isinstance(agent, Connection):
-            settings = agent._replace(prefix=quote(agent.prefix, errors="surrogateescape"))
-            agent = Connection([settings], {}, _OPTIONS, network)
-        super().__init__(agent)
+    def __init__(self, network: INetwork, agent: ClientSettings) -> None:
+        """Make a connection to the agent, which ignores C{HTTP_PROXY}."""
+        settings = agent._replace(prefix=quote(agent.prefix, errors="surrogateescape"))
+        self.connection = Connection([settings], {}, _OPTIONS, network)
+        super().__init__(self.connection)
         self.network = network
-
-    @operation
-    async def close(self) -> None:
-        """End all requests, and close the connections."""
-        await self._connection.close()
 
     @operation
     async def request(
@@ -72,9 +61,9 @@ class ProxyAgent(Part[Asynchronous]):
         except (ClientError, ValueError) as error:
             raise Unavailable(f"a request to the agent failed: {error}") from None
 
-    async def follow(self, watch: Mapping[str, object] | Plan, on_change: Callable[[Any], object]) -> None:
-        """Call a function with the present data and after each change, until cancelled. See L{parse} for a mapping."""
-        async for data in _Watch(self._connection, watch if isinstance(watch, Plan) else parse(watch), lambda one: one):
+    async def follow(self, watch: Mapping[str, object], on_change: Callable[[Any], object]) -> None:
+        """Call a function with the present data and after each change, until cancelled. See L{parse}."""
+        async for data in _Watch(self._connection, parse(watch), lambda one: one):
             on_change(data)
 
 

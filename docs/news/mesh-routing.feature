@@ -1,0 +1,1 @@
+With `routing=true`, `mesh:` callers and httpx obey resolvers and splitters.

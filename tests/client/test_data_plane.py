@@ -1,0 +1,320 @@
+"""A program in the mesh holds what it needs, is sent each change, and decides by itself."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from pathlib import Path
+
+from tests import slow
+from tests.client.mesh_programs import Greeter, Keeping, ProgramsTestCase
+from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
+from txconsul.api.request_dispatch import APIDispatcher
+from txconsul.client import Client, MeshClientEndpoint
+from txconsul.client.mesh.data_plane import UNUSED_SECONDS, UPGRADE_SECONDS, data_plane
+from txconsul.client.mesh.inbound import REVIEW_SECONDS
+from txconsul.client.mesh.subscriber import Subscriber
+from txconsul.records.mesh.subscriptions import DEFAULT_POLICY, INTENTIONS, LEAF, SUBSCRIPTIONS_MAX, MeshSubscription
+
+WITHOUT_STREAMS = {"http_config": {"block_endpoints": ["/v1/txconsul/mesh/"]}}
+
+
+class DataPlaneTestCase(ProgramsTestCase):
+    def streams(self):
+        """Return the number of open streams at the agent."""
+        return len(self.agent.agent.context.agent.subscribe.__self__._streams)
+
+    def record_requests(self):
+        """Return a list that gets the path of each request to an agent, other than those of registrations."""
+        paths, serve = [], APIDispatcher.__call__
+
+        def record(api, request):
+            if b"/check/update/" not in request.target:
+                paths.append(request.target.partition(b"?")[0].decode())
+            return serve(api, request)
+
+        self.patch(APIDispatcher, "__call__", record)
+        return paths
+
+    def delete_token(self, service):
+        accessor = self.ask("GET", f"acl/tokens?servicename={service}").json()[0]["AccessorID"]
+        self.ask("DELETE", f"acl/token/{accessor}")
+        del self.tokens[service]
+
+
+@slow
+class StreamTests(DataPlaneTestCase):
+    def test_noRequests(self):
+        """A new connection costs no request to the agent, also after an idle minute."""
+        self.serve()
+        self.assertWorks(endpoint := self.endpoint())
+        paths = self.record_requests()
+        self.cluster.advance(60)
+        self.assertWorks(endpoint)
+        self.assertWorks(self.endpoint())
+        self.assertEqual(paths, [])
+
+    def test_oneConnection(self):
+        """All that a process serves and calls with one token shares a stream."""
+        self.tokens = dict.fromkeys(("db", "web", "cache"), self.agent.configuration["acl"]["tokens"]["agent"])
+        self.serve()
+        self.serve("cache", 8444)
+        for service in ("db", "cache"):
+            self.assertWorks(self.endpoint(service))
+        self.assertEqual(self.streams(), 1)
+
+    def test_notSharedBetweenTokens(self):
+        """A client does not get the certificate that another token has read."""
+        self.serve()
+        self.assertWorks()
+        self.assertNoConnection("'service:write' on \"web\"", MeshClientEndpoint(self.client("db"), "db", source="web"))
+
+    def test_permissionOfEachValue(self):
+        """The stream of one service has nothing of another that its token could not read by the other routes."""
+        self.ask("PUT", "acl/policy", {"Name": "web", "Rules": 'service "web" { policy = "write" }'})
+        self.tokens["web"] = self.ask("PUT", "acl/token", {"Policies": [{"Name": "web"}]}).json()["SecretID"]
+        connection = self.client("web")._connection
+        view = Subscriber(connection).view()
+        keys = [MeshSubscription(kind=kind, name="db") for kind in (LEAF, INTENTIONS, DEFAULT_POLICY)]
+        own, *others = [view.subscribe(key) for key in (MeshSubscription(kind=LEAF, name="web"), *keys)]
+        self.cluster.advance(3)
+        self.assertIn("CertPEM", own.value)
+        self.assertEqual([(one.value, "Permission denied" in one.problem) for one in others], [(None, True)] * 3)
+
+    def test_invalidRequests(self):
+        leaf = {"Kind": "leaf", "Name": "web"}
+        for subscriptions in ([], [leaf, {"Kind": "keys", "Name": "a"}], [leaf] * (SUBSCRIPTIONS_MAX + 1)):
+            self.ask("POST", "txconsul/mesh/subscribe", {"Subscriptions": subscriptions}, status=400)
+
+    def test_fork(self):
+        connection = self.client("web")._connection
+        parents = data_plane(connection)
+        self.patch(os, "getpid", lambda: 0)
+        self.assertIsNot(data_plane(connection), parents)
+
+    def test_unused(self):
+        self.assertNoConnection("no healthy instance")
+        self.cluster.advance(UNUSED_SECONDS - 20)
+        self.assertEqual(self.streams(), 1)
+        self.cluster.advance(40)
+        self.assertEqual(self.streams(), 0)
+
+    def test_closedClient(self):
+        self.assertNoConnection("no healthy instance", endpoint := self.endpoint())
+        self.cluster.result(endpoint._client.close())
+        self.cluster.advance(1)
+        self.assertEqual(self.streams(), 0)
+
+    def test_withoutAgent(self):
+        """Servers and callers go on, log that once, and then learn of changes again."""
+        self.serve()
+        self.assertWorks(endpoint := self.endpoint())
+        self.agent.kill()
+        self.cluster.advance(30)
+        self.assertWorks(endpoint)
+        self.assertEqual(self.logged("The agent is away"), 2)
+        self.agent.start()
+        self.cluster.advance(10)
+        self.deny("web", "db")
+        self.assertRefused("the intention web => db denies it", endpoint)
+
+    def test_certificateEnds(self):
+        """A server then closes connections before their handshake, and a caller makes none."""
+        port, _ = self.serve()
+        self.assertWorks(endpoint := self.endpoint())
+        self.agent.kill()
+        port._admission.inbound.identity._now_utc = lambda: 2.0**40
+        self.assertNoConnection("10.9.0.1:8443", endpoint)
+        endpoint._source._now_utc = lambda: 2.0**40
+        self.assertNoConnection("the certificate of web has ended, and the agent is away", endpoint)
+
+    def test_callersTokenRefused(self):
+        self.serve()
+        self.assertWorks(endpoint := self.endpoint())
+        self.delete_token("web")
+        self.cluster.advance(35)
+        self.assertNoConnection("ACL not found", endpoint)
+
+    def test_serversTokenRefused(self):
+        """Its callers get the next instance, and open connections stay."""
+        _, refusing = self.serve()
+        first = self.call(endpoint := self.endpoint())
+        self.delete_token("db")
+        self.serve(number=8444)
+        self.claim("db", 8443)
+        self.cluster.advance(35)
+        for _ in range(6):
+            self.assertWorks(endpoint)
+        self.assertEqual((first.is_lost, len(refusing)), (False, 1))
+
+    def test_tokenFile(self):
+        """A server and its registration use the token that replaces a deleted one."""
+        file = Path(self.mktemp())
+        file.write_text(self.token("db"))
+        variables, usual = {"CONSUL_HTTP_TOKEN_FILE": str(file)}, self.client
+        self.client = lambda _: Client(
+            f"{self.agent.address}:8500", network=self.host, environment=variables, idle_max=0
+        )
+        self.serve()
+        self.client = usual
+        self.delete_token("db")
+        file.write_text(self.token("db") + "\n")
+        self.cluster.advance(45)
+        self.assertWorks()
+
+
+class ClosingMixin:
+    """Open connections end when the intentions deny their caller, and for no other reason."""
+
+    def open_connections(self):
+        """Return a connection of C{web} and one of C{api}, which has an intention of its own."""
+        self.write("service-intentions", "db", Sources=[{"Name": "api", "Action": "allow"}])
+        self.serve()
+        return self.call(), self.call(self.endpoint(source="api"))
+
+    def lost_after(self, callers, seconds=REVIEW_SECONDS + 0.5):
+        self.cluster.advance(seconds)
+        return [caller.is_lost for caller in callers]
+
+    def test_denied(self):
+        callers = self.open_connections()
+        self.write("service-intentions", "*", Sources=[{"Name": "web", "Action": "deny"}])
+        self.assertEqual(self.lost_after(callers), [True, False])
+
+    def test_allowDeleted(self):
+        callers = self.open_connections()
+        self.ask("DELETE", "config/service-intentions/db")
+        self.assertEqual(self.lost_after(callers), [False, True])
+
+
+@slow
+class ClosingTests(ClosingMixin, DataPlaneTestCase):
+    def test_createdAgain(self):
+        callers = self.open_connections()
+        self.ask("DELETE", "config/service-intentions/db")
+        self.cluster.advance(0.3)
+        self.write("service-intentions", "db", Sources=[{"Name": "api", "Action": "allow"}])
+        self.assertEqual(self.lost_after(callers), [False, False])
+
+    def test_restartsWithoutStoredData(self):
+        callers = self.open_connections()
+        for agent in self.cluster.agents.values():
+            agent.kill()
+        self.agent.cache_disk.contents.clear()
+        self.agent.start()
+        self.assertEqual(self.lost_after(callers, 40), [False, False])
+
+    def test_olderStoredIntentions(self):
+        callers, read = self.open_connections(), SubscriptionReader.read
+
+        async def read_stored(reader, wanted, min_index):
+            if wanted.kind == INTENTIONS and not min_index:
+                return SubscribedValue(b"[]", 2, True)
+            return await read(reader, wanted, min_index + 1000 * (wanted.kind == INTENTIONS))
+
+        self.patch(SubscriptionReader, "read", read_stored)
+        self.agent.kill()
+        self.agent.start()
+        self.assertEqual(self.lost_after(callers, 10), [False, False])
+
+
+@slow
+class OlderAgentTests(ClosingMixin, DataPlaneTestCase):
+    """The agent has no route for streams, as with Consul."""
+
+    settings = WITHOUT_STREAMS
+
+    def test_asksForEachConnection(self):
+        self.serve()
+        paths = self.record_requests()
+        self.assertWorks()
+        self.assertRefused("Default behavior configured by ACLs", self.endpoint(source="other"))
+        self.assertEqual(paths.count("/v1/agent/connect/authorize"), 2)
+
+    def test_callerKeepsNoConnection(self):
+        self.serve()
+        self.assertWorks(endpoint := self.endpoint())
+        self.assertEqual(endpoint._subscriber.plane._polls, {})
+
+    def test_newInstance(self):
+        self.assertNoConnection("no healthy instance", endpoint := self.endpoint())
+        self.serve()
+        self.assertWorks(endpoint)
+
+    def test_withoutAgent(self):
+        """A server then closes connections before their handshake."""
+        self.serve()
+        self.assertWorks(endpoint := self.endpoint())
+        self.agent.kill()
+        self.cluster.advance(1)
+        self.assertNoConnection("10.9.0.1:8443", endpoint)
+
+    def test_upgradeAndDowngrade(self):
+        """The default policy is not kept from an agent that has told it."""
+        self.serve()
+        paths = self.record_requests()
+        for settings, questions in (({"http_config": {}}, 0), (WITHOUT_STREAMS, 1)):
+            self.agent.kill()
+            self.agent.configuration |= settings
+            self.agent.start()
+            self.cluster.advance(UPGRADE_SECONDS / 4)
+            paths.clear()
+            self.assertWorks()
+            self.assertEqual(paths.count("/v1/agent/connect/authorize"), questions)
+
+
+class RoutingMixin:
+    def serve_versions(self):
+        """Start two versions of C{db}, and the service C{other}."""
+        self.servers = {
+            "1": self.serve(meta={"version": "1"}),
+            "2": self.serve(number=8444, meta={"version": "2"}),
+            "other": self.serve("other", 8445),
+        }
+
+    def reached(self, count, **arguments):
+        """Make some connections, and count them by their servers."""
+        self.cluster.advance(1)
+        endpoint = self.endpoint(**arguments)
+        endpoint._upstream._random.seed(1)
+        for _ in range(count):
+            self.cluster.result(endpoint.connect(Keeping(Greeter)))
+        self.cluster.advance(1)
+        return Counter(name for name, (_, made) in self.servers.items() for protocol in made if protocol.heard)
+
+    def test_splitAndFailover(self):
+        """Connections go to the subsets by their weights. Those of a subset without instances fail over."""
+        self.serve_versions()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        subsets = {f"v{number}": {"Filter": f"Service.Meta.version == {number}"} for number in (1, 2, 3)}
+        self.write("service-resolver", "db", Subsets=subsets, Failover={"v3": {"Service": "other"}})
+        splits = [{"Weight": weight, "ServiceSubset": name} for name, weight in (("v1", 0), ("v2", 80), ("v3", 20))]
+        self.write("service-splitter", "db", Splits=splits)
+        reached = self.reached(20, routing=True)
+        self.assertEqual([name for name, _ in reached.most_common()], ["2", "other"])
+
+
+@slow
+class RoutingTests(RoutingMixin, DataPlaneTestCase):
+    def test_redirect(self):
+        """The other side must prove to be the target, and not the service that was called."""
+        self.serve_versions()
+        self.claim("other", 8443)
+        self.write("service-resolver", "db", Redirect={"Service": "other"})
+        self.assertEqual(self.reached(6, routing=True), {"other": 6})
+
+    def test_ignoredByDefault(self):
+        self.serve_versions()
+        self.write("service-resolver", "db", Redirect={"Service": "other"})
+        self.assertNotIn("other", self.reached(4))
+        self.assertEqual(self.logged("Connections to db ignore its service-resolver. Add routing=true"), 1)
+
+    def test_noWarningWithoutEntries(self):
+        self.serve_versions()
+        self.reached(2)
+        self.assertEqual(self.logged("ignore"), 0)
+
+
+@slow
+class OlderAgentRoutingTests(RoutingMixin, DataPlaneTestCase):
+    settings = WITHOUT_STREAMS

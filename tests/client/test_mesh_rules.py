@@ -1,0 +1,82 @@
+"""The decisions of a program in the mesh, without I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import product
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import seeds
+from txconsul.client.mesh.instances import InstanceGroup
+from txconsul.client.mesh.rules import IntentionRules
+from txconsul.connect.spiffe import ServiceID
+from txconsul.testing import MemoryCluster
+
+NAMES = ("web", "Web", "web.1", "webx1", "a b", "db")
+PATHS = [{"Action": "allow", "HTTP": {"PathPrefix": "/"}}]
+
+
+def random_sources(random, *, with_permissions):
+    """Return the sources of an entry: local ones and those of a peer, also wildcards."""
+    sources = []
+    for name, peer in random.sample([*product((*NAMES[2:], "web", "*"), ("", "far"))], random.randrange(1, 6)):
+        has_permissions = with_permissions and random.random() < 0.25
+        effect = {"Permissions": PATHS} if has_permissions else {"Action": random.choice(("allow", "deny"))}
+        sources.append({"Name": name, "Peer": peer, **effect})
+    return sources
+
+
+class VerdictTests(SynchronousTestCase):
+    def compare(self, policy):
+        """Random intentions give each local caller the verdict of C{connect/authorize}."""
+        cluster = MemoryCluster(configuration={"default_intention_policy": policy}).start()
+        self.addCleanup(cluster.stop)
+        server, verdicts = cluster["server1"], set()
+        server.ask("PUT", "/v1/config", {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}})
+        for seed in seeds("verdicts", 50):
+            random = Random(seed)
+            for name in ("db", "*"):
+                entry = {"Kind": "service-intentions", "Name": name}
+                entry["Sources"] = random_sources(random, with_permissions=name != "*")
+                self.assertEqual(server.ask("PUT", "/v1/config", entry).status, 200, entry)
+            cluster.advance(0.5)
+            intentions = server.ask("GET", "/v1/connect/intentions/match?by=destination&name=db").json()["db"]
+            rules = IntentionRules("db", intentions, policy == "allow")
+            for name, namespace in product(NAMES, ("default", "other")):
+                caller = ServiceID("trust.consul", random.choice(("dc1", "dc2")), name, namespace)
+                body = {"Target": "db", "ClientCertURI": str(caller)}
+                expected = server.ask("POST", "/v1/agent/connect/authorize", body).json()["Authorized"]
+                self.assertEqual(not rules.denial(caller), expected, (seed, caller, intentions))
+                verdicts.add(expected)
+        self.assertEqual(verdicts, {True, False})
+
+    def test_defaultAllow(self):
+        self.compare("allow")
+
+    def test_defaultDeny(self):
+        self.compare("deny")
+
+    def test_otherPartition(self):
+        caller = ServiceID("trust.consul", "dc1", "web", partition="other")
+        self.assertIn("partition", IntentionRules("db", [], True).denial(caller))
+
+    def test_tokenRequired(self):
+        """An intention with a JWT denies, whatever the default is."""
+        intention = {"SourceName": "web", "Action": "allow", "JWT": {"Providers": [{"Name": "p"}]}}
+        for default in (True, False):
+            rules = IntentionRules("db", [intention], default)
+            self.assertIn("JWT", rules.denial(ServiceID("trust.consul", "dc1", "web")))
+
+
+class InstanceGroupTests(SynchronousTestCase):
+    GROUP = InstanceGroup([("db", id, "10.0.0.1", 1, "", "", weight) for id, weight in (("a", 0), ("b", 9), ("c", 1))])
+
+    def test_weights(self):
+        random = Random(1)
+        firsts = Counter(next(self.GROUP.at_random(random, weighted=True)).id for _ in range(1000))
+        self.assertEqual((firsts["a"], round(firsts["b"], -2)), (0, 900))
+
+    def test_eachOnce(self):
+        self.assertEqual(sorted(one.id for one in self.GROUP.at_random(Random(1), weighted=False)), ["a", "b", "c"])

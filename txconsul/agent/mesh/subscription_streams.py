@@ -1,0 +1,172 @@
+"""
+The streams by which Python programs in the mesh get their certificates, rules and instances, and each change.
+
+A stream is lines of JSON. It keeps only the newest update of each subscription, so a slow reader needs no more memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from hashlib import blake2b
+
+from twisted.application.service import Service
+from twisted.internet.defer import CancelledError, Deferred
+
+from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
+from txconsul.agent.requests.agent_cache import AgentCache
+from txconsul.backoff import Backoff
+from txconsul.codec import json
+from txconsul.door.door_context import DoorContext
+from txconsul.driver import Alarm
+from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError
+from txconsul.following import follow
+from txconsul.metrics.jobs import NoJob
+from txconsul.records.mesh.subscriptions import HEARTBEAT_SECONDS, MeshSubscribeRequest, MeshSubscription
+from txconsul.steps import Steps
+
+#: The pauses after a failed query.
+RETRY = Backoff(0.5, 5.0)
+#: The pause after each byte of a value, so that the changes of a large service share updates: a second for a megabyte.
+PAUSE_SECONDS_PER_BYTE = 1e-6
+
+
+class SubscriptionStreams(Service):
+    """The open streams of an agent. They end when it stops."""
+
+    jobs = NoJob("each program is sent the errors of its queries, and logs them")
+
+    def __init__(self, context: DoorContext, cache: AgentCache, *, translates_addresses: bool) -> None:
+        """@param translates_addresses: C{translate_wan_addrs}."""
+        self._context = context
+        self._cache = cache
+        self._translates_addresses = translates_addresses
+        self._streams: set[_Stream] = set()
+
+    def open(self, request: MeshSubscribeRequest) -> Iterator[bytes | Deferred[bytes]]:
+        """Return the body of a stream."""
+        context, cache = self._context, self._cache
+        reader = SubscriptionReader(context, cache, request.token, translates_addresses=self._translates_addresses)
+        watch_token = partial(cache.watch_token, request.token)
+        return _Stream(context, reader, request.subscriptions, watch_token, self._streams)
+
+    def stopService(self) -> None:
+        """End all streams."""
+        super().stopService()
+        for stream in [*self._streams]:
+            stream.close()
+
+
+class _Stream(Iterator["bytes | Deferred[bytes]"]):
+    """The updates for one program. Its queries run from the first read of the body until it is closed."""
+
+    def __init__(
+        self,
+        context: DoorContext,
+        reader: SubscriptionReader,
+        subscriptions: Sequence[MeshSubscription],
+        watch_token: Callable[[Callable[[], object]], Callable[[], None]],
+        open_streams: set[_Stream],
+    ) -> None:
+        self._context = context
+        self._reader = reader
+        self._subscriptions = subscriptions
+        self._watch_token = watch_token
+        self._open_streams = open_streams
+        #: For each subscription, what the program has or will get: a digest, or an error. And whether it was stored.
+        self._sent = [(one.digest, False) for one in subscriptions]
+        self._pauses = [0.0] * len(subscriptions)
+        self._unsent: dict[int, bytes] = {}
+        self._queries: dict[int, Deferred[None]] = {}
+        self._starting: Deferred[None] | None = None
+        self._waiting: Deferred[bytes] | None = None
+        self._is_closed = False
+
+    def __next__(self) -> bytes | Deferred[bytes]:
+        if self._is_closed:
+            raise StopIteration
+        if self not in self._open_streams:
+            self._open_streams.add(self)
+            self._heartbeat = Alarm(self._context.clock, partial(self._send, b"\n"))
+            self._stop_watching = self._watch_token(self._start_queries)
+            self._start_queries()
+            return b"\n"
+        if self._unsent:
+            return self._unsent.pop(next(iter(self._unsent)))
+        self._heartbeat.start(HEARTBEAT_SECONDS)
+        self._waiting = Deferred(lambda _: self._on_cancelled())
+        return self._waiting
+
+    def _on_cancelled(self) -> None:
+        self._waiting = None
+        self.close()
+
+    def close(self) -> None:
+        """End the queries and the body."""
+        self._is_closed = True
+        if self in self._open_streams:
+            self._open_streams.remove(self)
+            self._heartbeat.close()
+            self._stop_watching()
+            self._unsent.clear()
+            self._start_queries()  # this only ends them now
+            self._send(b"")
+
+    def _send(self, piece: bytes) -> None:
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None:
+            waiting.callback(piece)
+
+    # ---- queries ----
+
+    def _start_queries(self) -> None:
+        """Replace all queries, since a blocking one does not notice that its token has other permissions."""
+        if self._starting is not None:
+            self._starting.cancel()
+        self._starting = self._context.slices.queue(self._replace_queries())
+        self._starting.addErrback(lambda reason: reason.trap(CancelledError)).addCallback(self._on_started)
+
+    def _on_started(self, _: object) -> None:
+        self._starting = None
+
+    def _replace_queries(self) -> Steps[None]:
+        for number in range(len(self._subscriptions)):
+            if number in self._queries:
+                self._queries.pop(number).cancel()
+            if not self._is_closed:
+                self._queries[number] = follow(
+                    partial(self._update, number),
+                    self._context.clock,
+                    RETRY,
+                    job=None,
+                    failed=partial(self._on_error, number),
+                    interval=partial(self._pauses.__getitem__, number),
+                )
+            yield
+
+    async def _update(self, number: int, index: int) -> int:
+        value = await self._reader.read(self._subscriptions[number], index)
+        self._on_value(number, value)
+        return value.index
+
+    def _on_value(self, number: int, value: SubscribedValue) -> None:
+        digest = blake2b(value.text, digest_size=12).hexdigest()
+        sent, was_stored = self._sent[number]
+        # The program may have ignored a stored value, so it gets the same one again when a server confirms it.
+        if digest != sent or (was_stored and not value.is_stored):
+            self._sent[number] = digest, value.is_stored
+            self._pauses[number] = len(value.text) * PAUSE_SECONDS_PER_BYTE
+            head = json.encode({"ID": number, "Digest": digest, "Index": value.index, "Stored": value.is_stored})
+            self._put(number, b'%b,"Value":%b}\n' % (head[:-1], value.text))
+
+    def _on_error(self, number: int, error: TxconsulError) -> None:
+        is_withdrawn = isinstance(error, PermissionDenied | StoredDataDropped)
+        if self._sent[number][0] != str(error) and (is_withdrawn or number not in self._unsent):
+            self._sent[number] = str(error), False
+            self._put(number, json.encode({"ID": number, "Error": str(error), "Withdrawn": is_withdrawn}) + b"\n")
+
+    def _put(self, number: int, line: bytes) -> None:
+        if self._waiting is not None:
+            self._send(line)
+        elif not self._is_closed:
+            self._unsent[number] = line

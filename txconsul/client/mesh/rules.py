@@ -1,0 +1,105 @@
+"""
+Decides about the callers of a service, by the rules that Envoy gets for the same intentions. This does no I/O.
+
+L{txconsul.xds.builders.rbac} makes the rules, so precedence is written only there.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from txconsul.codec.json import from_json
+from txconsul.connect.spiffe import DEFAULT, ServiceID
+from txconsul.records.mesh.intentions import Intention
+from txconsul.xds.builders.jwt_requirements import providers_of
+from txconsul.xds.builders.rbac import rbac_rules
+
+#: The most callers whose verdicts are kept.
+CALLERS_MAX = 4096
+#: The wildcard for all services.
+_ANY = "*"
+
+
+class IntentionRules:
+    """The intentions of one service at one time. A verdict costs the same however many other callers they name."""
+
+    def __init__(self, service: str, intentions: Sequence[Mapping[str, Any]], default_allow: bool | None) -> None:
+        """
+        Index the intentions by their sources.
+
+        @param intentions: as JSON, by precedence.
+        @param default_allow: None if the agent does not tell it. Only L{jwt_denial} works then.
+        """
+        self.service = service
+        self.default_allow = default_allow
+        self._by_source: dict[str, list[tuple[int, Mapping[str, Any]]]] = {}
+        for place, intention in enumerate(intentions):
+            if not intention.get("SourcePeer"):  # the certificates of peers are refused before
+                self._by_source.setdefault(intention["SourceName"], []).append((place, intention))
+        self._denials: dict[ServiceID, str] = {}
+
+    def about(self, caller: ServiceID) -> list[Intention]:
+        """Return the intentions whose source is a caller or the wildcard, by precedence."""
+        names = {caller.service, _ANY} if caller.namespace == DEFAULT else ()
+        places = sorted((one for name in names for one in self._by_source.get(name, ())), key=lambda one: one[0])
+        return [from_json(Intention, intention) for _, intention in places]
+
+    def exceptions(self, caller: ServiceID, *, is_http: bool) -> list[Any]:
+        """Return the permissions of Envoy's policies that match a caller: its exceptions from the default policy."""
+        assert self.default_allow is not None
+        rules: Any = rbac_rules(self.about(caller), caller.host, default_allow=self.default_allow, is_http=is_http)
+        return [
+            permission
+            for policy in rules["policies"].values()
+            if any(_is_principal(principal, str(caller)) for principal in policy["principals"])
+            for permission in policy["permissions"]
+        ]
+
+    def denial(self, caller: ServiceID) -> str:
+        """Return why a verified service of this trust domain may not connect; empty if it may."""
+        denial = self._denials.get(caller)
+        if denial is None:
+            if len(self._denials) >= CALLERS_MAX:
+                self._denials.clear()
+            denial = self._denials[caller] = self._decide(caller)
+        return denial
+
+    def _decide(self, caller: ServiceID) -> str:
+        if caller.partition.lower() != DEFAULT:
+            return f"it is of the partition {caller.partition!r}"
+        is_allowed = bool(self.exceptions(caller, is_http=False)) != self.default_allow
+        return "" if is_allowed else self.jwt_denial(caller) or self.explain(caller)
+
+    def jwt_denial(self, caller: ServiceID) -> str:
+        """Return a reason if the intention for a caller requires a JSON web token; otherwise nothing."""
+        if any(map(providers_of, self.about(caller)[:1])):
+            return "its intention asks for a token (JWT), which only Envoy can check"
+        return ""
+
+    def explain(self, caller: ServiceID) -> str:
+        """Return which intention denies a caller's connections or is missing, and what to do about it."""
+        names = shlex.join([caller.service, self.service])
+        first = next(iter(self.about(caller)), None)
+        if first is None:
+            return f"no intention allows it. To allow it, run: txconsul intention create {names}"
+        pair = f"{first.source_name} => {first.destination_name}"
+        if first.permissions:
+            return f"the L7 intention {pair} has permissions, which need a check of each request"
+        flag = "-replace " if pair == f"{caller.service} => {self.service}" else ""
+        return f"the intention {pair} denies it. To allow it, run: txconsul intention create {flag}{names}"
+
+
+def _is_principal(principal: Mapping[str, Any], uri: str) -> bool:
+    """Return whether one of Envoy's principals matches a certificate. An unknown kind of principal is an error."""
+    ((kind, value),) = principal.items()
+    match kind:
+        case "authenticated":
+            return re.fullmatch(value["principal_name"]["safe_regex"]["regex"], uri) is not None
+        case "and_ids":
+            return all(_is_principal(one, uri) for one in value["ids"])
+        case "not_id":
+            return not _is_principal(value, uri)
+    raise ValueError(f"the principal {kind!r} is not supported")
