@@ -18,6 +18,9 @@ from txconsul.language.pem import certificate_blocks, plain_pem
 
 T = TypeVar("T")
 
+#: OpenSSL's SSL_MODE_NO_AUTO_CHAIN, for which pyOpenSSL has no name.
+_NO_AUTO_CHAIN = 8
+
 
 class TLSUnusable(TxconsulError):
     """A file or a name for TLS cannot be used; the message says which, and why."""
@@ -29,11 +32,14 @@ class Identity(NamedTuple):
 
     @ivar chain: the certificate, then the intermediate ones; empty for none.
     @ivar trusted: the authorities; empty for the system's.
+    @ivar is_complete: whether the chain lacks only its root, like those of the mesh. Otherwise OpenSSL completes a lone
+        certificate from the authorities in each handshake, and the peer has to parse them.
     """
 
     chain: tuple[crypto.X509, ...] = ()
     key: PrivateKeyTypes | None = None
     trusted: tuple[crypto.X509, ...] = ()
+    is_complete: bool = False
 
     def load_into(self, context: SSL.Context) -> None:
         """Let the connections of a context present the certificate, if there is one."""
@@ -46,6 +52,8 @@ class Identity(NamedTuple):
         for intermediate in intermediates:
             context.add_extra_chain_cert(intermediate)
         context.check_privatekey()
+        if self.is_complete:
+            context.set_mode(_NO_AUTO_CHAIN)
 
 
 #: Without a certificate; trusts the system's authorities.
