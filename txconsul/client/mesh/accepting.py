@@ -4,31 +4,29 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from OpenSSL import SSL
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import (
     IAddress,
-    IHandshakeListener,
     ILoggingContext,
+    IOpenSSLServerConnectionCreator,
     IProtocol,
     IProtocolFactory,
     IReactorTime,
     ITransport,
 )
 from twisted.internet.protocol import Protocol, connectionDone
+from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
 from zope.interface import Attribute, implementer
 
-from txconsul.client.mesh.identity import MeshIdentity
-from txconsul.connect.spiffe import ServiceID
-from txconsul.errors import PermissionDenied, TxconsulError
-from txconsul.net.factory_wrapper import FactoryWrapper
+from txconsul.client.mesh.admission import Admission
+from txconsul.client.mesh.transport import CheckedTransport, PeerCheck
+from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
-from txconsul.net.tls.transport import TLSTransport
-from txconsul.xds.proxy_config import proxy_settings
-from txconsul.xds.unsupported_listeners import OWN_LISTENER
 
 #: Seconds for a caller's handshake and authorization together.
 ADMISSION_SECONDS = 10.0
@@ -41,41 +39,39 @@ class IMeshTransport(ITransport):
     caller_datacenter: str = Attribute("The datacenter of that service.")
 
 
-@implementer(IProtocolFactory, ILoggingContext)
-class AcceptingFactory(FactoryWrapper):
+@implementer(ILoggingContext)
+class AcceptingFactory(TLSMemoryBIOFactory):
     """Passes the connections that the intentions allow to another factory."""
 
-    def __init__(self, factory: IProtocolFactory, identity: MeshIdentity, clock: IReactorTime) -> None:
-        super().__init__(factory)
-        self.identity = identity
+    def __init__(self, factory: IProtocolFactory, admission: Admission, clock: IReactorTime) -> None:
+        super().__init__(_CurrentOptions(admission), False, factory, clock)
+        self.admission = admission
         self.clock = clock
         self.handshakes = HandshakeQueue(clock)
-        self.admitted: set[object] = set()
         self._log = ThrottledLog(clock, "txconsul.proxy")
 
     def logPrefix(self) -> str:
         """Return the name for Twisted's log."""
-        return f"{type(self._factory).__name__} (mesh:{self.identity.service})"
+        factory = self.wrappedFactory
+        name = factory.logPrefix() if ILoggingContext.providedBy(factory) else type(factory).__name__
+        return f"{name} (mesh:{self.admission.service})"
 
-    def buildProtocol(self, addr: IAddress | None) -> IProtocol:
-        if self.identity.can_authorize:
-            return _AcceptedTransport(self)
-        self.log_refusal("the agent has not sent the certificate, config entries and intentions yet")
-        return _Refusal()
+    def buildProtocol(self, addr: IAddress | None) -> IProtocol:  # type: ignore[override]
+        if reason := self.admission.refusal():
+            self.log_refusal(reason)
+            return _Refusal()
+        return _AcceptedTransport(self)
 
     async def admit(self, transport: _AcceptedTransport) -> None:
         """Connect the application's protocol if the caller may come in. Otherwise close the connection."""
         try:
-            restrictions = self.identity.requirements.restrictions()
-            if OWN_LISTENER in restrictions:
-                raise PermissionDenied(f"{OWN_LISTENER} is not supported: no incoming connections")
-            limit = proxy_settings(restrictions).max_inbound_connections
-            caller = await self.identity.authorize(transport, self.admitted, limit)
-            if (protocol := self._factory.buildProtocol(transport.getPeer())) is not None:
-                transport.hand_over(protocol, caller)
+            caller = await self.admission.admit(transport)
+            transport.caller, transport.caller_datacenter = caller.service, caller.datacenter
+            if transport.is_usable and (protocol := self.wrappedFactory.buildProtocol(transport.getPeer())) is not None:
+                transport.hand_over(protocol)
                 return
         except CancelledError:
-            return
+            pass
         except TxconsulError as error:
             self.log_refusal(str(error))
         except Exception:
@@ -87,6 +83,17 @@ class AcceptingFactory(FactoryWrapper):
         self._log.error(None, "{name}: {error}", name="inbound", error=reason)
 
 
+@implementer(IOpenSSLServerConnectionCreator)
+class _CurrentOptions:
+    """Looks up the TLS options for each connection, since a port listens before it has any."""
+
+    def __init__(self, admission: Admission) -> None:
+        self._admission = admission
+
+    def serverConnectionForTLS(self, tlsProtocol: IProtocol) -> SSL.Connection:
+        return self._admission.options.serverConnectionForTLS(tlsProtocol)
+
+
 class _Refusal(Protocol):
     transport: IStreamTransport
 
@@ -94,9 +101,8 @@ class _Refusal(Protocol):
         self.transport.abortConnection()
 
 
-@implementer(IHandshakeListener)
-class _Admission(Protocol):
-    """The protocol of a connection until the application's replaces it."""
+class _CallerCheck(PeerCheck):
+    """Has a caller authorized, and limits the time for that and the handshake."""
 
     transport: _AcceptedTransport
 
@@ -109,8 +115,7 @@ class _Admission(Protocol):
         with suppress(AttributeError, OSError):  # or the first response would wait for an acknowledgement
             self.transport.setTcpNoDelay(True)
 
-    def handshakeCompleted(self) -> None:
-        self.transport.pauseProducing()
+    def check(self) -> None:
         self._admitting = Deferred.fromCoroutine(self._listener.admit(self.transport))
         self._admitting.addCallback(lambda _: self._stop_timer())
 
@@ -122,10 +127,10 @@ class _Admission(Protocol):
             self._listener.log_refusal(error)
 
     def _on_timeout(self) -> None:
+        self.transport.abortConnection()
         if self._admitting is not None:
             self._listener.log_refusal(f"the agent has not authorized a caller within {ADMISSION_SECONDS:g} s")
             self._admitting.cancel()
-        self.transport.abortConnection()
 
     def _stop_timer(self) -> None:
         if self._timer.active():
@@ -133,46 +138,17 @@ class _Admission(Protocol):
 
 
 @implementer(IMeshTransport)
-class _AcceptedTransport(TLSTransport):
-    """Delivers nothing while it is paused, not even what has arrived with the last message of the handshake."""
+class _AcceptedTransport(CheckedTransport):
+    """Names its caller, and tells the admission of its end."""
 
     caller = caller_datacenter = ""
-    connected = True
 
     def __init__(self, listener: AcceptingFactory) -> None:
-        assert listener.identity.incoming is not None
-        options, admission = listener.identity.incoming, _Admission(listener)
-        super().__init__(options, admission, is_client=False, handshakes=listener.handshakes)
-        self._admitted = listener.admitted
-        self._is_reading = True
-        self._unread: list[bytes] = []
-
-    def hand_over(self, protocol: IProtocol, caller: ServiceID) -> None:
-        """Connect the application's protocol, and read again unless it pauses at once."""
-        self.caller, self.caller_datacenter = caller.service, caller.datacenter
-        self._is_reading = True
-        self.replace_protocol(protocol)
-        if self._is_reading:
-            self.resumeProducing()
-
-    def dataReceived(self, data: bytes) -> None:
-        if self._is_reading:
-            super().dataReceived(data)
-        else:
-            self._unread.append(data)
-
-    def pauseProducing(self) -> None:
-        self._is_reading = False
-        super().pauseProducing()
-
-    def resumeProducing(self) -> None:
-        self._is_reading = True
-        while self._unread and self._is_reading:
-            self.dataReceived(self._unread.pop(0))
-        if self._is_reading:
-            super().resumeProducing()
+        super().__init__(listener, _CallerCheck(listener), listener.clock, listener.handshakes)
+        self._admission = listener.admission
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self.connected = False
-        self._admitted.discard(self)
-        super().connectionLost(reason)
+        try:
+            super().connectionLost(reason)
+        finally:
+            self._admission.release(self)
