@@ -105,6 +105,9 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("connect", "redirect-traffic"): CommandRow(
         "Send all connections through a transparent proxy", ".commands.mesh.redirect_traffic:run"
     ),
+    ("connect", "uvicorn"): CommandRow(
+        "Run a Python web application in the mesh", ".commands.mesh.uvicorn:run", on_windows=False
+    ),
     ("debug",): CommandRow("Record an agent's state, log and metrics into an archive", ".commands.debug:run"),
     ("demo",): CommandRow(
         "Run secured datacenters with services on this machine", "..demo.commands:run", on_windows=False

@@ -16,9 +16,9 @@ from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from twisted.internet.protocol import Factory
 from zope.interface import implementer
 
-from txconsul.client.mesh.admission import Admission
+from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.credentials import MeshCredentials
-from txconsul.client.mesh.dialing import dial_instance
+from txconsul.client.mesh.dialing import dial_for_proxy
 from txconsul.client.mesh.instances import InstanceGroup, rows_in
 from txconsul.client.mesh.polling import CACHED
 from txconsul.client.mesh.subscriber import PlaneView, Subscriber
@@ -26,7 +26,7 @@ from txconsul.client.mesh.upstream import MeshUpstream
 from txconsul.codec.apipath import api_path
 from txconsul.errors import Unavailable
 from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
-from txconsul.net.dialing import CannotDial, DialTarget, dial, factory_for
+from txconsul.net.dialing import CannotDial, DialTarget, dial
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.contexts import wrap
@@ -53,7 +53,7 @@ async def _connect(agent: ProxyAgent, target: DialTarget, seconds: float) -> Rel
 class _RefusingFactory(FactoryWrapper):
     """Closes new connections before their handshake while no caller can be admitted."""
 
-    def __init__(self, factory: IProtocolFactory, admission: Admission, log: ThrottledLog) -> None:
+    def __init__(self, factory: IProtocolFactory, admission: CallerAdmission, log: ThrottledLog) -> None:
         super().__init__(factory)
         self._admission = admission
         self._log = log
@@ -68,7 +68,7 @@ class _RefusingFactory(FactoryWrapper):
 class InboundForwarder:
     """Forwards connections from the mesh to the program, if the intentions allow them."""
 
-    def __init__(self, agent: ProxyAgent, admission: Admission, traffic: Traffic, public: Public) -> None:
+    def __init__(self, agent: ProxyAgent, admission: CallerAdmission, traffic: Traffic, public: Public) -> None:
         self._agent = agent
         self._traffic = traffic
         self._admission = admission
@@ -110,7 +110,7 @@ class OutboundForwarder:
     """Forwards the program's connections to a healthy instance of an upstream."""
 
     def __init__(
-        self, agent: ProxyAgent, admission: Admission, traffic: Traffic, upstream: UpstreamPort, rng: Random
+        self, agent: ProxyAgent, admission: CallerAdmission, traffic: Traffic, upstream: UpstreamPort, rng: Random
     ) -> None:
         self._agent = agent
         self._traffic = traffic
@@ -149,9 +149,7 @@ class OutboundForwarder:
         failures, relay = [], RelayProtocol()
         for instance in islice(instances, ATTEMPTS):
             try:
-                await dial_instance(
-                    self._agent.network, credentials, instance, factory_for(lambda: relay), self._upstream.seconds
-                )
+                await dial_for_proxy(self._agent.network, credentials, instance, relay, self._upstream.seconds)
                 return relay
             except CannotDial as error:
                 failures.append(str(error))

@@ -14,7 +14,7 @@ from twisted.internet.interfaces import IListeningPort
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.client.mesh.admission import Admission
+from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.credentials import MeshIdentity
 from txconsul.driver import Alarm
@@ -36,7 +36,7 @@ DEFAULTS_SECONDS = 2.0
 
 
 #: A listener: the service's admission, and what it forwards.
-_Port = tuple[Admission, Public | UpstreamPort]
+_Port = tuple[CallerAdmission, Public | UpstreamPort]
 _Forwarder = InboundForwarder | OutboundForwarder
 
 
@@ -47,7 +47,7 @@ class _Arrived:
     @ivar restrictions: see L{Requirements.restrictions}; None until the entries with defaults have arrived.
     """
 
-    def __init__(self, admission: Admission) -> None:
+    def __init__(self, admission: CallerAdmission) -> None:
         self._admission = admission
         self.has_certificate = self.can_admit = False
         self.restrictions: dict[str, object] | None = None
@@ -91,7 +91,7 @@ class BuiltinProxy(MultiService):
         self._rng = rng
         self._id = id
         self._settings = settings
-        self._admission: Admission | None = None
+        self._admission: CallerAdmission | None = None
         self._arrived: _Arrived | None = None
         self._ports: dict[_Port, tuple[IListeningPort, _Forwarder]] = {}
         #: The listeners that could not be opened at the latest attempt.
@@ -171,7 +171,7 @@ class BuiltinProxy(MultiService):
             if self._admission is not None:
                 self._admission.disownServiceParent()
             agent, identity = self._agent, MeshIdentity(settings.service, self._id, self._now_utc)
-            self._admission = Admission(agent.connection, identity, agent.network.clock, self._on_update)
+            self._admission = CallerAdmission(agent.connection, identity, agent.network.clock, self._on_update)
             self._arrived, self._awaits_defaults = _Arrived(self._admission), True
             self._defaults_alarm.start(DEFAULTS_SECONDS)
             self._admission.setServiceParent(self)

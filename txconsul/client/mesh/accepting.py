@@ -20,7 +20,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
 from zope.interface import Attribute, implementer
 
-from txconsul.client.mesh.admission import Admission
+from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.transport import CheckedTransport, PeerCheck
 from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IStreamTransport
@@ -43,7 +43,7 @@ class IMeshTransport(ITransport):
 class AcceptingFactory(TLSMemoryBIOFactory):
     """Passes the connections that the intentions allow to another factory."""
 
-    def __init__(self, factory: IProtocolFactory, admission: Admission, clock: IReactorTime) -> None:
+    def __init__(self, factory: IProtocolFactory, admission: CallerAdmission, clock: IReactorTime) -> None:
         super().__init__(_CurrentOptions(admission), False, factory, clock)
         self.admission = admission
         self.clock = clock
@@ -87,7 +87,7 @@ class AcceptingFactory(TLSMemoryBIOFactory):
 class _CurrentOptions:
     """Looks up the TLS options for each connection, since a port listens before it has any."""
 
-    def __init__(self, admission: Admission) -> None:
+    def __init__(self, admission: CallerAdmission) -> None:
         self._admission = admission
 
     def serverConnectionForTLS(self, tlsProtocol: IProtocol) -> SSL.Connection:

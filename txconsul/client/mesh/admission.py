@@ -21,8 +21,7 @@ from txconsul.connect.spiffe import ServiceID
 from txconsul.driver import Alarm
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.tls.contexts import RenewableOptions
-from txconsul.xds.proxy_config import proxy_settings
-from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER
+from txconsul.xds.unsupported_listeners import INBOUND
 
 _log = Logger("txconsul.proxy")
 
@@ -34,7 +33,7 @@ class _Admitted(NamedTuple):
     serial: int
 
 
-class Admission(Service):
+class CallerAdmission(Service):
     """
     Decides about the connections of one port, while it runs.
 
@@ -97,16 +96,16 @@ class Admission(Service):
         @raise TxconsulError: the caller may not come in, or that is not known.
         """
         credentials, rules = self.inbound.present()
-        if limit is None:
-            restrictions = credentials.requirements.restrictions()
-            if OWN_LISTENER in restrictions:
-                raise PermissionDenied(f"{OWN_LISTENER} is not supported: no incoming connections")
-            limit = proxy_settings(restrictions).max_inbound_connections if restrictions else 0
+        if limit is None:  # a proxy has the settings of its registration instead
+            if refusal := credentials.requirements.inbound_refusal:
+                raise PermissionDenied(refusal)
+            limit = credentials.requirements.connections_max
+        else:
+            credentials.check_direction(INBOUND, registered=self.registered)
         certificate = transport.getPeerCertificate().to_cryptography()
         caller, serial = credentials.identify(uris_of(certificate)), certificate.serial_number
         if denial := await self.inbound.denial(rules, caller, serial):
             raise PermissionDenied(f"{caller} may not come in: {denial}")
-        credentials.check_direction(INBOUND, registered=self.registered)
         if limit and len(self._admitted) >= limit:
             raise Unavailable(f"{caller} may not come in: {limit} connections are open (max_inbound_connections)")
         self._admitted[transport] = _Admitted(caller, serial)

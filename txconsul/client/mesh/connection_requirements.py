@@ -10,13 +10,17 @@ Source: Consul's documentation of C{mesh}, C{service-defaults}, C{proxy-defaults
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Any
 
+from txconsul.codec.json import from_json
 from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
 from txconsul.net.tls.curves import chosen_curves, curves_problem
 from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.base import HTTP_LIKE
+from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
+from txconsul.xds.proxy_config import proxy_settings
 from txconsul.xds.tls import cipher_name
 from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, extensions_problem
 
@@ -33,10 +37,29 @@ class Requirements:
         self._common = proxy_defaults
         self._own = service_defaults
 
-    @property
+    @cached_property
     def protocol(self) -> str:
         """Return the protocol of the service, in lower case."""
         return str(self._own.get("Protocol") or _protocol(self._common) or "tcp").lower()
+
+    @cached_property
+    def normalization(self) -> RequestNormalizationMeshConfig:
+        """Return the rules of the C{mesh} entry for incoming requests."""
+        incoming = (self.mesh.get("HTTP") or {}).get("Incoming") or {}
+        return from_json(RequestNormalizationMeshConfig, incoming.get("RequestNormalization") or {})
+
+    @cached_property
+    def inbound_refusal(self) -> str:
+        """Return why a server without a proxy refuses all callers; empty if it does not."""
+        if OWN_LISTENER in self.restrictions():
+            return f"{OWN_LISTENER} is not supported: no incoming connections"
+        reason = self.refusal_reason(INBOUND)
+        return reason and f"inbound connections are refused: {reason}"
+
+    @cached_property
+    def connections_max(self) -> int:
+        """Return the limit of such a server's open connections; 0 for none."""
+        return proxy_settings(self.restrictions()).max_inbound_connections
 
     @property
     def has_rate_limits(self) -> bool:

@@ -44,9 +44,10 @@ class MeshCredentials:
         self.requirements = Requirements(*entries)
         self.leaf = (leaf["CertPEM"].encode(), leaf["PrivateKeyPEM"].encode())
         self.roots = "\n".join(root["RootCert"] for root in roots["Roots"] or ()).encode()
+        self.uri = leaf["ServiceURI"]
         self.trust_domain = roots["TrustDomain"].lower()
         try:
-            self._identity = pair(*self.leaf)._replace(trusted=certificates(self.roots))
+            self._identity = pair(*self.leaf)._replace(trusted=certificates(self.roots), is_complete=True)
         except TLSUnusable as error:
             raise UnusableCertificate(f"the agent has sent no valid certificates: {error}") from None
         self.expires_at = datetime.fromisoformat(leaf["ValidBefore"]).timestamp()
@@ -129,7 +130,11 @@ class MeshIdentity:
         else:
             values = [*view.values(*self._basic), *(view.subscribe(key).value or NO_ENTRY for key in self.defaults)]
         credentials = view.derived(self._leaf, partial(MeshCredentials, self.service), *values)
-        if credentials.expires_at <= self._now_utc():
+        if self.has_ended(credentials):
             cause = f"the agent is away: {view.plane.absence}" if view.plane.absence else "the agent has no new one"
             raise UnusableCertificate(f"the certificate of {self.service} has ended, and {cause}")
         return credentials
+
+    def has_ended(self, credentials: MeshCredentials) -> bool:
+        """Return whether the certificate of some credentials is no longer valid."""
+        return credentials.expires_at <= self._now_utc()

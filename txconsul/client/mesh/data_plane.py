@@ -71,6 +71,7 @@ class DataPlane:
     @ivar connection: to the agent. No client closes it.
     @ivar is_polling: whether the agent has no streams. The default policy is then unknown.
     @ivar absence: why the agent cannot be reached; empty if it can.
+    @ivar version: counts the changes of all these, and of the subscriptions' values.
     @ivar callers: the connections of the clients whose subscriptions have no holder.
     """
 
@@ -81,6 +82,7 @@ class DataPlane:
         self.subscriptions: dict[MeshSubscription, Subscribed] = {}
         self.is_polling = self._has_streamed = False
         self.absence = ""
+        self.version = 0
         self.callers: WeakSet[Connection] = WeakSet()
         self._changed = Future[None](self.runtime)
         self._running: Task[None] | None = None
@@ -160,6 +162,7 @@ class DataPlane:
         await self._changed
 
     def _announce(self) -> None:
+        self.version += 1
         changed, self._changed = self._changed, Future[None](self.runtime)
         changed.set_result(None)
 

@@ -31,6 +31,9 @@ class InboundState:
         self.intentions = MeshSubscription(kind=INTENTIONS, name=service)
         self._policy = MeshSubscription(kind=DEFAULT_POLICY, name=service)
         self._is_running = False
+        #: The last result of L{present}, and the data plane with the version from which it is.
+        self._last: tuple[MeshCredentials, IntentionRules] | None = None
+        self._last_source: object = None
 
     def start(self) -> None:
         """Subscribe."""
@@ -50,6 +53,13 @@ class InboundState:
         """
         if not self._is_running:
             raise Unavailable("the server does not run")
+        plane = self.subscriber.plane
+        source = plane, plane.version
+        if self._last is None or source != self._last_source or self.identity.has_ended(self._last[0]):
+            self._last, self._last_source = self._read(), source
+        return self._last
+
+    def _read(self) -> tuple[MeshCredentials, IntentionRules]:
         view = self.subscriber.view()
         credentials, plane = self.identity.credentials(view), view.plane
         if plane.is_polling and plane.absence:

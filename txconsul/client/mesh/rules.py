@@ -9,12 +9,17 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping, Sequence
+from functools import cache
 from typing import Any
+from urllib.parse import unquote_to_bytes
 
+from txconsul.client.mesh.request_matchers import JudgedRequest, Matcher, any_matcher
 from txconsul.codec.json import from_json
 from txconsul.connect.spiffe import DEFAULT, ServiceID
+from txconsul.errors import InvalidRequest
 from txconsul.records.mesh.intentions import Intention
 from txconsul.xds.builders.jwt_requirements import providers_of
+from txconsul.xds.builders.path_normalization import HAS_DOT_SEGMENT
 from txconsul.xds.builders.rbac import rbac_rules
 
 #: The most callers whose verdicts are kept.
@@ -39,7 +44,9 @@ class IntentionRules:
         for place, intention in enumerate(intentions):
             if not intention.get("SourcePeer"):  # the certificates of peers are refused before
                 self._by_source.setdefault(intention["SourceName"], []).append((place, intention))
+        self._has_permissions = any(intention.get("Permissions") for intention in intentions)
         self._denials: dict[ServiceID, str] = {}
+        self._matchers: dict[ServiceID, tuple[Matcher, Matcher] | None] = {}
 
     def about(self, caller: ServiceID) -> list[Intention]:
         """Return the intentions whose source is a caller or the wildcard, by precedence."""
@@ -73,6 +80,40 @@ class IntentionRules:
         is_allowed = bool(self.exceptions(caller, is_http=False)) != self.default_allow
         return "" if is_allowed else self.jwt_denial(caller) or self.explain(caller)
 
+    def request_denial(self, caller: ServiceID, request: JudgedRequest, *, is_normalized: bool) -> str:
+        """
+        Return why a verified service of this trust domain may not send a request; empty if it may.
+
+        Unlike Envoy, this also judges the decoded path, since that is what the application sees.
+
+        @param is_normalized: whether dot segments were resolved, so that hidden ones are denied.
+        """
+        try:
+            if caller not in self._matchers:
+                if len(self._matchers) >= CALLERS_MAX:
+                    self._matchers.clear()
+                self._matchers[caller] = self._request_matchers(caller)
+            matchers, path = self._matchers[caller], request.path
+            if is_normalized and self._has_permissions and b".." in path and _has_dot_segment()(request):
+                return "its path has a hidden dot segment"
+            if matchers is None:
+                return self.denial(caller)
+            as_sent, as_decoded = matchers
+            decoded = request._replace(path=unquote_to_bytes(path)) if b"%" in path else request
+            if self.default_allow in (as_sent(request), as_decoded(decoded)):
+                return "the permissions of its intention do not allow the request"
+        except InvalidRequest as error:
+            return f"its intention cannot be applied: {error}"
+        return ""
+
+    def _request_matchers(self, caller: ServiceID) -> tuple[Matcher, Matcher] | None:
+        """Return what matches the exceptions from the default policy; None if all requests have the same verdict."""
+        has_permissions = any(intention.permissions for intention in self.about(caller)[:1])
+        if not has_permissions or self.jwt_denial(caller) or caller.partition.lower() != DEFAULT:
+            return None
+        permissions = self.exceptions(caller, is_http=True)
+        return any_matcher(permissions), any_matcher(permissions, for_decoded_path=True)
+
     def jwt_denial(self, caller: ServiceID) -> str:
         """Return a reason if the intention for a caller requires a JSON web token; otherwise nothing."""
         if any(map(providers_of, self.about(caller)[:1])):
@@ -90,6 +131,11 @@ class IntentionRules:
             return f"the L7 intention {pair} has permissions, which need a check of each request"
         flag = "-replace " if pair == f"{caller.service} => {self.service}" else ""
         return f"the intention {pair} denies it. To allow it, run: txconsul intention create {flag}{names}"
+
+
+@cache
+def _has_dot_segment() -> Matcher:
+    return any_matcher([HAS_DOT_SEGMENT])
 
 
 def _is_principal(principal: Mapping[str, Any], uri: str) -> bool:

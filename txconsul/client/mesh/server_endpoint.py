@@ -14,7 +14,7 @@ from zope.interface import implementer
 
 from txconsul.client.client import Client
 from txconsul.client.mesh.accepting import AcceptingFactory
-from txconsul.client.mesh.admission import Admission
+from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.credentials import MeshIdentity
 from txconsul.client.mesh.descriptions import client_on
 from txconsul.client.mesh.native_instance import NativeInstance
@@ -75,7 +75,7 @@ class MeshServerEndpoint:
                 ready.callback(None)
 
         connection, clock = self._client._connection, self._client.network.clock
-        admission = Admission(connection, MeshIdentity(self._service), clock, on_change)
+        admission = CallerAdmission(connection, MeshIdentity(self._service), clock, on_change)
         port = await self._endpoint.listen(AcceptingFactory(factory, admission, clock))
         try:
             bound: Any = port.getHost()
@@ -93,7 +93,12 @@ class _MeshPort:
     """A port that is registered while it listens. It also stops with the reactor, as Twisted's ports do."""
 
     def __init__(
-        self, port: IListeningPort, admission: Admission, ready: Deferred[None], instance: NativeInstance, clock: object
+        self,
+        port: IListeningPort,
+        admission: CallerAdmission,
+        ready: Deferred[None],
+        instance: NativeInstance,
+        clock: object,
     ) -> None:
         self.registration = instance.registration
         self._port = port

@@ -1,4 +1,4 @@
-"""Mutual TLS in the mesh with the module C{ssl}, which httpx uses."""
+"""Mutual TLS in the mesh with the module C{ssl}, which httpx, requests and uvicorn use."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.net.tls.contexts import CIPHER_SUITES, TLSLimits
 from txconsul.system.private_files import private_file
-from txconsul.xds.unsupported_listeners import OUTBOUND
+from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 _CURVES = {"P-256": "prime256v1", "P-384": "secp384r1", "P-521": "secp521r1"}
 
@@ -28,14 +28,33 @@ class MeshDestination(NamedTuple):
 
         @raise Unavailable: it cannot keep the limits of the C{mesh} entry.
         """
-        credentials, context = self.credentials, _Context(ssl.PROTOCOL_TLS_CLIENT)
+        context = _Context(ssl.PROTOCOL_TLS_CLIENT)
         context.destination, context.check_hostname = self, False
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        context.load_verify_locations(cadata=credentials.roots.decode())
-        with private_file(b"\n".join(credentials.leaf)) as path:
-            context.load_cert_chain(path)
-        _apply(credentials.requirements.limits(OUTBOUND), context)
+        _load(self.credentials, OUTBOUND, context)
         return context
+
+
+def server_context(credentials: MeshCredentials, protocols: list[str]) -> ssl.SSLContext:
+    """
+    Return a context whose handshakes need a certificate of the mesh. It issues no tickets, so each is checked anew.
+
+    @param protocols: for ALPN.
+    @raise Unavailable: it cannot keep the limits of the C{mesh} entry.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.verify_mode, context.num_tickets = ssl.CERT_REQUIRED, 0
+    context.options |= ssl.OP_NO_TICKET
+    context.set_alpn_protocols(protocols)
+    _load(credentials, INBOUND, context)
+    return context
+
+
+def _load(credentials: MeshCredentials, direction: str, context: ssl.SSLContext) -> None:
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.load_verify_locations(cadata=credentials.roots.decode())
+    with private_file(b"\n".join(credentials.leaf)) as path:
+        context.load_cert_chain(path)
+    _apply(credentials.requirements.limits(direction), context)
 
 
 def _apply(limits: TLSLimits, context: ssl.SSLContext) -> None:

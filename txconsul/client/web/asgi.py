@@ -66,16 +66,26 @@ class RegisteredApp:
         @param client: by default one with the settings of the environment.
         @param options: for L{Services.registered<txconsul.client.services.Services.registered>}, such as C{tags}.
         """
-        self.app = app
-        self._drain = drain
-        self._owns_client = client is None
-        self._client = Client() if client is None else client
+        used = Client() if client is None else client
         if options.get("address") and not options.get("id"):  # containers of one node often have the same port
             number = default_port(port, options.get("ports"))
             options["id"] = f"{name}-{options['address']}" + (f"-{number}" if number else "")
-        self._registration = self._client.services.registered(name, port, drain=0, ttl=ttl, **options)
+        registration = used.services.registered(name, port, drain=0, ttl=ttl, **options)
+        self._set_up(app, used, registration, drain, owns_client=client is None)
+
+    def _set_up(
+        self, app: Application, client: Client, registration: Registration, drain: float, *, owns_client: bool
+    ) -> None:
+        self.app = app
+        self._client, self._owns_client = client, owns_client
+        self._registration = registration
+        self._drain = drain
         self._worker: _Worker | None = None
         self._has_warned = False
+
+    def _is_ready(self) -> bool:
+        """Return whether the instance may be registered once its server listens."""
+        return True
 
     @property
     def registration(self) -> Registration:
@@ -98,7 +108,7 @@ class RegisteredApp:
 
     async def _run_lifespan(self, scope: Message, receive: Receive, send: Send) -> None:
         try:
-            worker = self._worker = _Worker(self._registration, self._drain)
+            worker = self._worker = _Worker(self._registration, self._drain, self._is_ready)
         except RuntimeError:
             self._has_warned = True
             _log.error("service %s is not registered: the server does not use asyncio", self._registration.id)
@@ -149,8 +159,9 @@ class RegisteredApp:
 class _Worker:
     """One process of the server, from the startup of its application to the shutdown."""
 
-    def __init__(self, registration: Registration, drain: float) -> None:
+    def __init__(self, registration: Registration, drain: float, is_ready: Callable[[], bool]) -> None:
         self._registration = registration
+        self._is_ready = is_ready
         self._drain = drain
         self.is_stopped = False
         self._loop = asyncio.get_running_loop()
@@ -200,7 +211,7 @@ class _Worker:
         """@param server: uvicorn's, which starts to listen only after the application's startup. Or anything else."""
         failure = ""
         while not self._is_stopping.is_set():
-            if not getattr(server, "started", True) or getattr(server, "should_exit", False):
+            if not getattr(server, "started", True) or getattr(server, "should_exit", False) or not self._is_ready():
                 await self._wait_for_stop(_POLL_SECONDS)
                 continue
             try:

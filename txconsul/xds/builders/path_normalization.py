@@ -17,10 +17,9 @@ declare("HttpRBAC: 6 rules_stat_prefix")
 
 _SEPARATOR = "/|%2f|%5c"
 _DOT_SEGMENT = rf"(?is).*(?:{_SEPARATOR})(?:\.|%2e){{2}}(?:(?:{_SEPARATOR}|;|%3b).*)?"
-_POLICY = {
-    "permissions": [{"url_path": {"path": {"safe_regex": {"regex": _DOT_SEGMENT}}}}],
-    "principals": [{"any": True}],
-}
+#: Envoy's permission that matches such a request.
+HAS_DOT_SEGMENT = {"url_path": {"path": {"safe_regex": {"regex": _DOT_SEGMENT}}}}
+_POLICY = {"permissions": [HAS_DOT_SEGMENT], "principals": [{"any": True}]}
 #: Its name differs from that of the intentions' filter, next to which extensions insert theirs.
 _DENY_DOT_SEGMENTS = {
     "name": "dot_segments",

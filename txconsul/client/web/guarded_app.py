@@ -1,0 +1,166 @@
+"""An ASGI application that gets only the requests which the intentions allow, with the name of their caller."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Iterable, MutableMapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import unquote
+
+from txconsul.client.mesh.credentials import MeshCredentials
+from txconsul.client.mesh.inbound import REVIEW_SECONDS
+from txconsul.client.mesh.request_matchers import JudgedRequest
+from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_of_target
+from txconsul.client.mesh.rules import IntentionRules
+from txconsul.client.web.asgi import Application, Message, Receive, Send
+from txconsul.client.web.caller import KEY, MeshCaller
+from txconsul.client.web.mesh_listener import MeshConnection, MeshListener, VerifiedPeer
+from txconsul.connect.spiffe import ServiceID, parse_spiffe_id
+from txconsul.errors import BadRequest, PermissionDenied, TxconsulError, Unavailable
+from txconsul.records.config_entry.base import HTTP_LIKE
+
+#: Of a request's L{MeshConnection} in the C{state} of its scope.
+CONNECTION_KEY = "txconsul.connection"
+HEADER = b"x-forwarded-client-cert"
+
+_SMALL_LETTER = re.compile("[a-z]")
+_TEXTS = {400: b"Bad Request", 403: b"RBAC: access denied", 503: b"The caller cannot be authorized now"}
+
+
+class GuardedApp:
+    """Gives each request and each WebSocket's handshake the verdict of an Envoy sidecar."""
+
+    def __init__(self, app: Application, listener: MeshListener, root_path: str, *, has_lifespan: bool) -> None:
+        """
+        Wrap an application.
+
+        @param root_path: what the server puts before the path of each request.
+        @param has_lifespan: whether the application gets the events of its lifespan.
+        """
+        self.app = app
+        self._listener = listener
+        self._inbound = listener.inbound
+        self._root_path = root_path
+        self._has_lifespan = has_lifespan
+        #: The open WebSockets, with their handshakes.
+        self._sockets: dict[MeshConnection, tuple[VerifiedPeer, JudgedRequest]] = {}
+        self._reviewing: asyncio.Task[None] | None = None
+
+    async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
+        """See the specification of ASGI."""
+        if scope["type"] == "lifespan":
+            return await self.app(scope, receive, send) if self._has_lifespan else None
+        connection = scope.get("state", {}).pop(CONNECTION_KEY, None) or MeshConnection()
+        try:
+            peer, request = await self._admit(connection, scope)
+        except RedirectedPath as redirect:
+            location = redirect.args[0] + (b"?" + scope["query_string"] if scope["query_string"] else b"")
+            return await _respond(scope, send, 307, (b"location", location))
+        except TxconsulError as error:
+            self._listener.warn(str(error))
+            status = 400 if isinstance(error, BadRequest) else 503 if isinstance(error, Unavailable) else 403
+            return await _respond(scope, send, status)
+        scope["raw_path"] = self._root_path.encode() + request.path
+        scope["path"] = self._root_path + unquote(request.path.decode())
+        scope["headers"] = [*request.headers]
+        scope[KEY] = MeshCaller(peer.id.service, peer.id.datacenter)
+        if scope["type"] != "websocket":
+            return await self.app(scope, receive, send)
+        self._sockets[connection] = peer, request
+        self._reviewing = self._reviewing or asyncio.get_running_loop().create_task(self._keep_reviewing())
+        try:
+            return await self.app(scope, receive, send)
+        finally:
+            del self._sockets[connection]
+            if not self._sockets:
+                self._reviewing.cancel()
+                self._reviewing = None
+
+    async def _admit(self, connection: MeshConnection, scope: Message) -> tuple[VerifiedPeer, JudgedRequest]:
+        """Return the caller of a request, and what the application gets of it. @raise TxconsulError: it is refused."""
+        if (peer := connection.peer) is None:
+            raise PermissionDenied(connection.refusal)
+        credentials, rules = self._inbound.present()
+        if refusal := credentials.requirements.inbound_refusal:
+            raise PermissionDenied(refusal)
+        request = self._read(scope, peer, credentials)
+        if denial := await self._denial(peer, request, credentials, rules):
+            raise PermissionDenied(f"{peer.id} may not come in: {denial}")
+        return peer, request
+
+    def _read(self, scope: Message, peer: VerifiedPeer, credentials: MeshCredentials) -> JudgedRequest:
+        method, requirements = scope.get("method", "GET"), credentials.requirements
+        if _SMALL_LETTER.search(method):
+            raise BadRequest("the method of a request has small letters")
+        path = path_of_target(scope["raw_path"].removeprefix(self._root_path.encode()))
+        headers = [
+            (name.lower(), value) for name, value in scope["headers"] if name.lower().replace(b"_", b"-") != HEADER
+        ]
+        if sum(name == b"host" for name, _ in headers) > 1:
+            raise BadRequest("a request names several hosts")
+        if requirements.protocol in HTTP_LIKE:
+            headers = _without_underscores(headers, requirements.normalization.headers_with_underscores_action)
+            path = normalized(path, requirements.normalization)
+        return JudgedRequest(method.encode(), path, scope["query_string"], [*headers, (HEADER, peer.header)])
+
+    async def _denial(
+        self, peer: VerifiedPeer, request: JudgedRequest, credentials: MeshCredentials, rules: IntentionRules
+    ) -> str:
+        requirements = credentials.requirements
+        if rules.default_allow is None or requirements.protocol not in HTTP_LIKE:
+            return await self._inbound.denial(rules, peer.id, peer.serial)
+        is_normalized = not requirements.normalization.insecure_disable_path_normalization
+        return rules.request_denial(peer.id, request, is_normalized=is_normalized)
+
+    async def _keep_reviewing(self) -> None:
+        """Close the WebSockets that changed intentions would deny. Missing or outdated ones prove nothing."""
+        subscriber = self._inbound.subscriber
+        while True:
+            await asyncio.sleep(REVIEW_SECONDS)
+            state = subscriber.state()
+            with suppress(Unavailable):
+                credentials, rules = self._inbound.present()
+                for connection, (peer, request) in (
+                    [] if self._inbound.has_outdated_intentions() else [*self._sockets.items()]
+                ):
+                    if denial := await self._denial(peer, request, credentials, rules):
+                        self._listener.warn(f"Closing a WebSocket of {peer.id}: {denial}")
+                        connection.transport.abort()
+            await subscriber.change_of(state)
+
+
+def _without_underscores(headers: list[tuple[bytes, bytes]], action: str) -> list[tuple[bytes, bytes]]:
+    """Apply C{HeadersWithUnderscoresAction} of the C{mesh} entry."""
+    if action in ("", "ALLOW"):
+        return headers
+    kept = [(name, value) for name, value in headers if b"_" not in name]
+    if action != "DROP_HEADER" and len(kept) < len(headers):
+        raise BadRequest("the name of a header has an underscore")
+    return kept
+
+
+async def _respond(scope: Message, send: Send, status: int, *headers: tuple[bytes, bytes]) -> None:
+    if scope["type"] == "websocket":
+        await send({"type": "websocket.close"})  # before the handshake is accepted, the server responds with 403
+        return
+    body = _TEXTS.get(status, b"")
+    content = [(b"content-type", b"text/plain"), (b"content-length", b"%d" % len(body))]
+    await send({"type": "http.response.start", "status": status, "headers": [*content, *headers]})
+    await send({"type": "http.response.body", "body": body})
+
+
+WSGIApplication = Callable[[MutableMapping[str, Any], Any], Iterable[bytes]]
+
+
+def with_caller(app: WSGIApplication) -> WSGIApplication:
+    """Return a WSGI application whose environment has the caller. All its requests must come by a L{GuardedApp}."""
+
+    def call(environ: MutableMapping[str, Any], start_response: Any) -> Iterable[bytes]:
+        id = parse_spiffe_id(environ["HTTP_X_FORWARDED_CLIENT_CERT"].partition(";URI=")[2])
+        assert isinstance(id, ServiceID)
+        environ[KEY] = MeshCaller(id.service, id.datacenter)
+        return app(environ, start_response)
+
+    return call

@@ -1,0 +1,139 @@
+"""The connections of an asyncio server in the mesh: their handshakes, and who is at their other end."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+import time
+from functools import lru_cache
+from hashlib import sha256
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from cryptography import x509
+
+from txconsul.client.mesh.credentials import MeshCredentials
+from txconsul.client.mesh.inbound import InboundState
+from txconsul.client.mesh.ssl_contexts import server_context
+from txconsul.connect.certificate_parsing import uris_of
+from txconsul.connect.spiffe import ServiceID
+from txconsul.errors import TxconsulError
+
+#: The same warning is logged once in so many seconds.
+REPEAT_SECONDS = 10.0
+#: The most different warnings in that time.
+WARNINGS_MAX = 20
+_NEED_HTTP2 = ("http2", "grpc")
+
+_log = logging.getLogger("txconsul.client.mesh")
+
+
+class VerifiedPeer(NamedTuple):
+    """
+    The service at the other end of a connection.
+
+    @ivar serial: the number of its certificate.
+    @ivar header: the value of C{x-forwarded-client-cert}.
+    """
+
+    id: ServiceID
+    serial: int
+    header: bytes
+
+
+class MeshConnection:
+    """
+    One accepted connection.
+
+    @ivar peer: None if it is no service of the mesh. C{refusal} then says why.
+    """
+
+    transport: asyncio.Transport
+    peer: VerifiedPeer | None = None
+    refusal = "the connection was not verified"
+
+
+class MeshListener(ssl.SSLContext):
+    """
+    A context for C{create_server}, which gives each handshake the newest certificate.
+
+    While no caller can be admitted, each handshake fails, so that callers try another instance.
+    """
+
+    def __new__(cls, inbound: InboundState, *, speaks_http2: bool, offers_http2: bool) -> MeshListener:
+        return super().__new__(cls, ssl.PROTOCOL_TLS_SERVER)
+
+    def __init__(self, inbound: InboundState, *, speaks_http2: bool, offers_http2: bool) -> None:
+        """
+        Make a context that has no certificate itself.
+
+        @param speaks_http2: whether the server can. It then offers HTTP/2 if the service's protocol needs it.
+        @param offers_http2: offer it whatever the protocol is.
+        """
+        self.inbound = inbound
+        self._speaks_http2, self._offers_http2 = speaks_http2, offers_http2
+        self._present: tuple[MeshCredentials, ssl.SSLContext] | None = None
+        self._warned: set[str] = set()
+        self._warned_since = 0.0
+
+    def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
+        """Begin a handshake. The event loop calls this."""
+        try:
+            return self.present_context().wrap_bio(*args, **kwargs)
+        except TxconsulError as error:
+            self.warn(f"A connection is refused: {error}")
+            return super().wrap_bio(*args, **kwargs)
+
+    def present_context(self) -> ssl.SSLContext:
+        """Return the context with the newest certificate. @raise TxconsulError: no caller can be admitted now."""
+        credentials, _ = self.inbound.present()
+        if self._present is None or self._present[0] is not credentials:
+            protocol = credentials.requirements.protocol
+            uses_http2 = self._speaks_http2 and (self._offers_http2 or protocol in _NEED_HTTP2)
+            self._present = credentials, server_context(credentials, ["h2", "http/1.1"] if uses_http2 else ["http/1.1"])
+            if protocol in _NEED_HTTP2 and not uses_http2:
+                self.warn(
+                    f"The protocol of {credentials.service} is {protocol}, so Envoy's callers speak HTTP/2 and will"
+                    " fail. uvicorn serves it only if it has the option --http2, zttp is installed, and --http is auto"
+                    " or zttp"
+                )
+            if credentials.requirements.has_rate_limits:
+                self.warn(f"The RateLimits of {credentials.service} have no effect without Envoy")
+        return self._present[1]
+
+    def accept(self, connection: MeshConnection, transport: asyncio.Transport, open_connections: int) -> None:
+        """Identify the other end of a connection after its handshake, or close the connection if there are too many."""
+        connection.transport = transport
+        try:
+            credentials, _ = self.inbound.present()
+            certificate = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
+            peer = _identify(credentials, certificate)
+        except TxconsulError as error:
+            connection.refusal = str(error)
+            return
+        if 0 < (limit := credentials.requirements.connections_max) <= open_connections:
+            connection.refusal = f"{peer.id} may not come in: {limit} connections are open (max_inbound_connections)"
+            self.warn(connection.refusal)
+            transport.abort()
+        else:
+            connection.peer = peer
+
+    def warn(self, text: str) -> None:
+        """Log a warning that callers can cause, unless it was logged just now."""
+        if (now := time.monotonic()) - self._warned_since > REPEAT_SECONDS:
+            self._warned, self._warned_since = set(), now
+        if text not in self._warned and len(self._warned) < WARNINGS_MAX:
+            self._warned.add(text)
+            _log.warning("%s", text)
+
+
+@lru_cache(maxsize=256)
+def _identify(credentials: MeshCredentials, der: bytes) -> VerifiedPeer:
+    """Read a verified certificate. @raise TxconsulError: it is not that of a service of the trust domain."""
+    certificate = x509.load_der_x509_certificate(der)
+    id = credentials.identify(uris_of(certificate))
+    pem = quote(ssl.DER_cert_to_PEM_cert(der), safe="")
+    # The subject stays empty, since the owner of a certificate may have chosen it.
+    header = f'By={credentials.uri};Hash={sha256(der).hexdigest()};Cert="{pem}";Subject="";URI={id}'
+    return VerifiedPeer(id, certificate.serial_number, header.encode())
