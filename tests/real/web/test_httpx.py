@@ -24,8 +24,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.real.process import ProcessTestCase, until
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import Client
-from txconsul.client.web import attempts
-from txconsul.client.web.httpx import AsyncConsulTransport, ConsulTransport, NoHealthyInstance, _Pools
+from txconsul.client.web import instance_lists
+from txconsul.client.web.httpx import AsyncConsulTransport, ConsulTransport, NoHealthyInstance
+from txconsul.client.web.pools import VerifiedPools
 
 WEB = "http://web.service.consul/"
 
@@ -132,7 +133,7 @@ class TransportTests(TransportTestCase):
             self.assertEqual(self.request().status_code, 200)
             error = self.assertRaises(NoHealthyInstance, self.request, "http://db.service.consul/")
             self.assertIn("service 'db' cannot be looked up: GET /v1/health/service/db", str(error))
-            watches = self.http._transport._lists._watches
+            watches = self.http._transport._finder.lists._watches
             self.close()
         self.assertEqual(watches._tasks, {})
 
@@ -143,7 +144,7 @@ class TransportTests(TransportTestCase):
         with socket.socket() as closed:
             closed.bind((self.host, 0))
             dead, alive = closed.getsockname()[1], self.instance()
-            self.patch(attempts.random, "choice", lambda places: min(places, key=lambda place: place[1] != dead))
+            self.patch(instance_lists.random, "choice", lambda found: min(found, key=lambda one: one.port != dead))
             self.register(dead)
             self.register(alive)
             self.assertEqual(self.post_stream().json(), [alive, "web.service.consul", "once"])
@@ -230,7 +231,7 @@ class WatchTests(TransportTestCase):
         for number in range(5):
             self.request()
             self.assertRaises(NoHealthyInstance, self.request, f"http://other{number}.service.consul/")
-        lists = self.http._transport._lists
+        lists = self.http._transport._finder.lists
         self.comes(lambda: len(lists._watches._tasks), 2)
         self.assertEqual([query.service for query in lists._lists], ["web", "other4"])
 
@@ -250,7 +251,7 @@ class WatchTests(TransportTestCase):
         self.started()
         self.open()
         self.assertRaises(NoHealthyInstance, self.request)
-        lists = self.http._transport._lists
+        lists = self.http._transport._finder.lists
         parents = lists._watches
         self.addCleanup(parents.stop, True)
         self.register(self.instance())
@@ -262,7 +263,7 @@ class WatchTests(TransportTestCase):
 class PoolLimitTests(SynchronousTestCase):
     def test_lastPools(self) -> None:
         """Only the oldest pools beyond the limit are closed."""
-        pools, made, closed = _Pools(lambda name: object(), 3), [], []
+        pools, made, closed = VerifiedPools(lambda name: object(), 3), [], []
         for name in "abcde":
             made.append(pools.acquire(name))
             closed += pools.release(name)

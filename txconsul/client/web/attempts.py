@@ -1,89 +1,162 @@
-"""Which instance gets a request of httpx, and whether another one gets it after a failure."""
+"""Which instance gets an HTTP request, and whether another one gets it after a failure. It needs no HTTP library."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import weakref
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, NamedTuple
 
-import httpx
-
-from txconsul.client import Instance
-from txconsul.client.web.instance_lists import Address, InstanceList
+from txconsul.client import Client, Instance
+from txconsul.client.web.instance_lists import Address, InstanceList, InstanceLists, InstanceQuery
 from txconsul.dns.query_names import ParsedName, parse
+from txconsul.errors import Unavailable
 
 if TYPE_CHECKING:
     from txconsul.client.mesh.ssl_contexts import MeshDestination
+    from txconsul.client.web.mesh_lists import MeshLists
+
+#: Attempts for one request.
+ATTEMPTS = 3
+#: Services that are watched at a time. Each watch needs a connection, and an agent accepts 200 from one address.
+WATCHES_MAX = 32
 
 #: The methods without an effect (RFC 9110, 9.2.1). A repeated PUT or DELETE could undo a write of another caller.
 _SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})
-_NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout)
-_CONNECTION_LOST = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
+_DEFAULT_PORTS = {"http": 80, "https": 443}
 
 
-class NoHealthyInstance(httpx.ConnectError):
-    """The service has no healthy instance, or none is known; the message has the cause. Nothing was sent."""
+class RequestOutline(NamedTuple):
+    """
+    What the choice of instances needs to know about a request.
+
+    @ivar host: that of its URL, in ASCII.
+    @ivar is_streamed: whether its body can be read only once.
+    """
+
+    method: str
+    scheme: str
+    host: str
+    port: int | None
+    is_streamed: bool
 
 
-def service_of(url: httpx.URL, domain: str) -> ParsedName | None:
-    """The service that a URL names. None for other hosts, also for nodes, prepared queries and services of peers."""
-    host, suffix = url.raw_host.lower().removesuffix(b"."), f".{domain}".encode()
-    if url.scheme not in ("http", "https") or not host.endswith(suffix):
+def service_of(request: RequestOutline, domain: str) -> ParsedName | None:
+    """Return the service that a request names. None for other hosts, also for nodes, prepared queries and peers."""
+    host, suffix = request.host.lower().removesuffix("."), f".{domain}"
+    if request.scheme not in _DEFAULT_PORTS or not host.endswith(suffix):
         return None
-    name = parse(tuple(host.removesuffix(suffix).split(b".")), for_srv=False)
+    name = parse(tuple(host.removesuffix(suffix).encode().split(b".")), for_srv=False)
     return name if name is not None and name.kind == "service" and name.name and not name.peer else None
 
 
-def tls_name(request: httpx.Request) -> str:
-    """The name that the certificate of an instance must have; empty without TLS."""
-    if request.url.scheme != "https":
-        return ""
-    return request.extensions.get("sni_hostname") or request.url.raw_host.decode().removesuffix(".")
+class ServiceFinder:
+    """Finds the instances for the requests of one transport or adapter. Threads can share it."""
+
+    def __init__(
+        self,
+        *,
+        source: str | None,
+        routing: bool,
+        make_client: Callable[[], Client],
+        domain: str,
+        attempts: int,
+        watches_max: int,
+    ) -> None:
+        """Check the arguments, which L{ConsulTransport<txconsul.client.web.httpx.ConsulTransport>} describes."""
+        for argument, value in (("attempts", attempts), ("watches_max", watches_max)):
+            if value < 1:
+                raise ValueError(f"{argument} must be at least 1, not {value}")
+        if source == "":
+            raise ValueError("source must be the name of a service")
+        if routing and source is None:
+            raise ValueError("routing needs source, since it applies only in the mesh")
+        self._source = source
+        self._domain = domain.strip(".").lower()
+        self._attempts = attempts
+        self.lists: InstanceLists | MeshLists
+        if source is None:
+            self.lists = InstanceLists(make_client, watches_max)
+        else:
+            from txconsul.client.web import mesh_lists  # it loads Twisted
+
+            self.lists = mesh_lists.MeshLists(make_client, source, routing=routing)
+        weakref.finalize(self, self.lists.close, wait=False).atexit = False
+
+    def attempts(self, request: RequestOutline) -> Attempts | None:
+        """
+        Return the attempts for a request, or None if it names no service and is sent as it is.
+
+        @raise Unavailable: a caller in the mesh has used another name of the domain, which would leave the mesh.
+        """
+        name = service_of(request, self._domain)
+        if name is not None:
+            instances = self.lists.get(InstanceQuery(name.name, name.tag, name.datacenter))
+            return Attempts(request, name, instances, self._attempts)
+        if self._source and request.host.lower().rstrip(".").endswith(f".{self._domain}"):
+            raise Unavailable(f"{request.host} is not the name of a service in the mesh")
+        return None
 
 
 class Attempts:
     """
     The attempts to send one request.
 
+    @ivar ready: is done when the instances are known. Wait for it before L{first}.
     @ivar destination: what the other side must prove to be, in the mesh. L{first} sets it.
     """
 
-    def __init__(self, request: httpx.Request, name: ParsedName, instances: InstanceList, limit: int) -> None:
+    def __init__(self, request: RequestOutline, name: ParsedName, instances: InstanceList, limit: int) -> None:
         self._request = request
         self._name = name
         self._instances = instances
         self._limit = limit
+        self.ready: Future[None] = instances.ready
         self.destination: MeshDestination | None = None
         self._tried: list[Address] = []
 
-    def first(self) -> httpx.Request:
+    @property
+    def scheme(self) -> str:
+        """Return the scheme with which the instances are called. The mesh always has TLS."""
+        return "https" if self.destination else self._request.scheme
+
+    @property
+    def tls_name(self) -> str:
+        """Return the name that a certificate must have outside the mesh; empty without TLS."""
+        return self._request.host.removesuffix(".") if self._request.scheme == "https" else ""
+
+    def first(self) -> Address:
         """
-        @return: the request for an instance.
-        @raise NoHealthyInstance: there is none.
+        Return the address for the first attempt.
+
+        @raise Unavailable: there is no healthy instance, or none is known.
         """
         result, name = self._instances.result, self._name
         if (address := self._choose(repeats=False)) is not None:
             self.destination = self._instances.destination
-            return self._request_for(address)
+            self._tried.append(address)
+            return address
         wanted = {"tag": name.tag, "port": name.port, "dc": name.datacenter}
         service = f"service {name.name!r}" + "".join(f" {key}={value}" for key, value in wanted.items() if value)
         cause = f"cannot be looked up: {result}" if isinstance(result, str) else "has no healthy instance"
-        raise NoHealthyInstance(f"{service} {cause}", request=self._request)
+        raise Unavailable(f"{service} {cause}")
 
-    def after(self, error: httpx.TransportError) -> httpx.Request:
+    def after(self, error: Exception, *, is_unsent: bool, is_lost: bool) -> Address:
         """
-        @return: the request for the next attempt.
-        @raise httpx.TransportError: the same error, if no other attempt is safe or left.
+        Return the address for the next attempt.
+
+        @param is_unsent: there was no connection or no handshake, so the body was not read.
+        @param is_lost: the connection ended before the headers of the response.
+        @raise Exception: the same error, if no other attempt is safe or left.
         """
-        if isinstance(error, _NOT_CONNECTED + _CONNECTION_LOST):
+        if is_unsent or is_lost:
             self._instances.failed.add(self._tried[-1])
-        is_lost = isinstance(error, _CONNECTION_LOST) and self._can_be_repeated()
-        is_safe = is_lost or isinstance(error, _NOT_CONNECTED)  # then nothing was sent, and the body was not read
-        if is_safe and len(self._tried) < self._limit and (address := self._choose(repeats=is_lost)) is not None:
-            return self._request_for(address)
+        repeats = is_lost and self._request.method in _SAFE_METHODS and not self._request.is_streamed
+        if (is_unsent or repeats) and len(self._tried) < self._limit and (address := self._choose(repeats=repeats)):
+            self._tried.append(address)
+            return address
         error.add_note("instances tried: " + ", ".join(f"{host} port {port}" for host, port in self._tried))
         raise error
-
-    def _can_be_repeated(self) -> bool:
-        return self._request.method in _SAFE_METHODS and isinstance(self._request.stream, httpx.ByteStream)
 
     def _choose(self, *, repeats: bool) -> Address | None:
         """
@@ -101,22 +174,10 @@ class Attempts:
         return min(worse, key=lambda address: (address in self._tried, address in failed), default=None)
 
     def _port(self, instance: Instance) -> int:
-        """The port of the URL comes first, as with DNS. 0 if the instance lacks the named port."""
-        url, port = self._request.url, instance.port
+        """Return the port of the URL, as with DNS, or else that of the instance. 0 if it lacks the named port."""
+        written, default, port = self._request.port, _DEFAULT_PORTS[self._request.scheme], instance.port
         if self._name.port:
             port = next((number for name, number in instance.ports.items() if name.lower() == self._name.port), 0)
             if not port:
                 return 0
-        return url.port or port or (443 if url.scheme == "https" else 80)
-
-    def _request_for(self, address: Address) -> httpx.Request:
-        request, (host, port) = self._request, address
-        self._tried.append(address)
-        name = tls_name(request)
-        return httpx.Request(
-            request.method,
-            request.url.copy_with(scheme="https" if self.destination else request.url.scheme, host=host, port=port),
-            headers=request.headers,  # with the Host of the original URL
-            stream=request.stream,
-            extensions={**request.extensions, "sni_hostname": name} if name else request.extensions,
-        )
+        return written if written and written != default else port or default

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import threading
-import weakref
-from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
@@ -16,68 +13,24 @@ except ModuleNotFoundError as error:
     raise ModuleNotFoundError("the transports need httpx: pip install httpx", name="httpx") from error
 
 from txconsul.client import Client
-from txconsul.client.web.attempts import Attempts, NoHealthyInstance, service_of, tls_name
-from txconsul.client.web.instance_lists import InstanceList, InstanceLists, InstanceQuery
-from txconsul.dns.query_names import ParsedName
+from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder
+from txconsul.client.web.instance_lists import Address
+from txconsul.client.web.pools import VerifiedPools
 from txconsul.errors import TxconsulError
 
 if TYPE_CHECKING:
-    from txconsul.client.mesh.ssl_contexts import MeshDestination
-    from txconsul.client.web.mesh_lists import MeshLists
-
-    #: What the connections of a pool were verified for.
-    _Name = str | MeshDestination
+    from txconsul.client.web.pools import PoolName
 
 __all__ = ["AsyncConsulTransport", "ConsulTransport", "NoHealthyInstance"]
 
-#: Attempts for one request.
-ATTEMPTS = 3
-#: Services that are watched at a time. Each watch needs a connection, and an agent accepts 200 from one address.
-WATCHES_MAX = 32
+_NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout)
+_CONNECTION_LOST = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
 
 Pool = TypeVar("Pool", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 
 
-class _Pools(Generic[Pool]):
-    """
-    A pool of connections for each TLS name or service in the mesh, and one with the empty name for other requests.
-
-    httpx finds a connection by address and port. With one pool, a connection whose certificate was verified for one
-    service would get the requests for another service at that address.
-    """
-
-    def __init__(self, make: Callable[[_Name], Pool], names_max: int) -> None:
-        self._make: Callable[[_Name], Pool] = make
-        self._names_max = names_max
-        self._lock = threading.Lock()
-        self.default: Pool = make("")
-        self._named: OrderedDict[_Name, Pool] = OrderedDict()
-        self._users: Counter[_Name] = Counter()
-
-    def acquire(self, name: _Name) -> Pool:
-        """The pool for a name. It stays open until L{release}."""
-        if not name:
-            return self.default
-        with self._lock:
-            if name not in self._named:
-                self._named[name] = self._make(name)
-            self._named.move_to_end(name)
-            self._users[name] += 1
-            return self._named[name]
-
-    def release(self, name: _Name) -> list[Pool]:
-        """@return: unused pools beyond the limit, which the caller closes."""
-        if not name:
-            return []
-        with self._lock:
-            self._users -= Counter([name])
-            unused = [other for other in self._named if other not in self._users]
-            return [self._named.pop(other) for other in unused[: max(0, len(self._named) - self._names_max)]]
-
-    def all(self) -> list[Pool]:
-        """All pools."""
-        with self._lock:
-            return [self.default] + [self._named[name] for name in self._named]
+class NoHealthyInstance(httpx.ConnectError):
+    """The service has no healthy instance, or none is known; the message has the cause. Nothing was sent."""
 
 
 class _Transport(Generic[Pool]):
@@ -107,48 +60,56 @@ class _Transport(Generic[Pool]):
         @param watches_max: a further service ends the watch that was not used for the longest time.
         @param options: for C{httpx.HTTPTransport}, such as C{verify}, C{http2} and C{limits}.
         """
-        for argument, value in (("attempts", attempts), ("watches_max", watches_max)):
-            if value < 1:
-                raise ValueError(f"{argument} must be at least 1, not {value}")
-        if source == "":
-            raise ValueError("source must be the name of a service")
-        if routing and source is None:
-            raise ValueError("routing needs source, since it applies only in the mesh")
-        self._source = source
-        self._domain = domain.strip(".").lower()
-        self._attempts = attempts
+        self._finder = ServiceFinder(
+            source=source,
+            routing=routing,
+            make_client=make_client,
+            domain=domain,
+            attempts=attempts,
+            watches_max=watches_max,
+        )
         pool_class = self._pool_class
 
-        def make_pool(name: _Name) -> Pool:
+        def make_pool(name: PoolName) -> Pool:
             own = {} if isinstance(name, str) else {"verify": name.context(), "cert": None}
             return pool_class(**{**options, **own})
 
-        self._pools: _Pools[Pool] = _Pools(make_pool, watches_max)
-        self._lists: InstanceLists | MeshLists
-        if source is None:
-            self._lists = InstanceLists(make_client, watches_max)
-        else:
-            from txconsul.client.web import mesh_lists  # it loads Twisted
+        self._pools: VerifiedPools[Pool] = VerifiedPools(make_pool, watches_max)
 
-            self._lists = mesh_lists.MeshLists(make_client, source, routing=routing)
-        weakref.finalize(self, self._lists.close, wait=False).atexit = False
-
-    def _service_of(self, request: httpx.Request) -> ParsedName | None:
-        name, host = service_of(request.url, self._domain), request.url.host
-        if name is None and self._source and host.removesuffix(".").endswith(f".{self._domain}"):
-            raise httpx.ConnectError(f"{host} is not the name of a service in the mesh", request=request)
-        return name
-
-    def _instances(self, name: ParsedName) -> InstanceList:
-        return self._lists.get(InstanceQuery(name.name, name.tag, name.datacenter))
+    def _attempts(self, request: httpx.Request) -> Attempts | None:
+        with _raising(httpx.ConnectError, request):
+            return self._finder.attempts(_outline(request))
 
 
 @contextmanager
-def _as_connect_error(request: httpx.Request) -> Iterator[None]:
+def _raising(kind: type[httpx.ConnectError], request: httpx.Request) -> Iterator[None]:
     try:
         yield
     except TxconsulError as error:
-        raise httpx.ConnectError(str(error), request=request) from None
+        raise kind(str(error), request=request) from None
+
+
+def _outline(request: httpx.Request) -> RequestOutline:
+    url, is_streamed = request.url, not isinstance(request.stream, httpx.ByteStream)
+    return RequestOutline(request.method, url.scheme, url.raw_host.decode(), url.port, is_streamed)
+
+
+def _next_address(attempts: Attempts, error: httpx.TransportError) -> Address:
+    is_unsent, is_lost = isinstance(error, _NOT_CONNECTED), isinstance(error, _CONNECTION_LOST)
+    return attempts.after(error, is_unsent=is_unsent, is_lost=is_lost)
+
+
+def _for_instance(request: httpx.Request, attempts: Attempts, address: Address) -> tuple[httpx.Request, PoolName]:
+    """Return the request for an instance, and the name of its pool."""
+    name = attempts.tls_name and (request.extensions.get("sni_hostname") or attempts.tls_name)
+    attempt = httpx.Request(
+        request.method,
+        request.url.copy_with(scheme=attempts.scheme, host=address[0], port=address[1]),
+        headers=request.headers,  # with the Host of the original URL
+        stream=request.stream,
+        extensions={**request.extensions, "sni_hostname": name} if name else request.extensions,
+    )
+    return attempt, attempts.destination or name
 
 
 def _connect_timeout(request: httpx.Request) -> float | None:
@@ -163,22 +124,21 @@ class ConsulTransport(_Transport[httpx.HTTPTransport], httpx.BaseTransport):
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         """Send a request to an instance if it names a service, and otherwise as it is."""
-        name = self._service_of(request)
-        if name is None:
+        attempts = self._attempts(request)
+        if attempts is None:
             return self._pools.default.handle_request(request)
-        instances = self._instances(name)
         with suppress(TimeoutError):
-            instances.ready.result(_connect_timeout(request))
-        attempts = Attempts(request, name, instances, self._attempts)
-        attempt = attempts.first()
+            attempts.ready.result(_connect_timeout(request))
+        with _raising(NoHealthyInstance, request):
+            address = attempts.first()
         while True:
             try:
-                return self._send(attempt, attempts.destination or tls_name(attempt))
+                return self._send(*_for_instance(request, attempts, address))
             except httpx.TransportError as error:
-                attempt = attempts.after(error)
+                address = _next_address(attempts, error)
 
-    def _send(self, request: httpx.Request, name: _Name) -> httpx.Response:
-        with _as_connect_error(request):
+    def _send(self, request: httpx.Request, name: PoolName) -> httpx.Response:
+        with _raising(httpx.ConnectError, request):
             pool = self._pools.acquire(name)
         body = _Body(self._pools, name)
         try:
@@ -192,7 +152,7 @@ class ConsulTransport(_Transport[httpx.HTTPTransport], httpx.BaseTransport):
 
     def close(self) -> None:
         """End the watches, and close all connections."""
-        self._lists.close()
+        self._finder.lists.close()
         for pool in self._pools.all():
             pool.close()
 
@@ -204,23 +164,22 @@ class AsyncConsulTransport(_Transport[httpx.AsyncHTTPTransport], httpx.AsyncBase
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         """Send a request to an instance if it names a service, and otherwise as it is."""
-        name = self._service_of(request)
-        if name is None:
+        attempts = self._attempts(request)
+        if attempts is None:
             return await self._pools.default.handle_async_request(request)
-        instances = self._instances(name)
-        if not instances.ready.done():
+        if not attempts.ready.done():
             with suppress(TimeoutError):
-                await asyncio.wait_for(asyncio.wrap_future(instances.ready), _connect_timeout(request))
-        attempts = Attempts(request, name, instances, self._attempts)
-        attempt = attempts.first()
+                await asyncio.wait_for(asyncio.wrap_future(attempts.ready), _connect_timeout(request))
+        with _raising(NoHealthyInstance, request):
+            address = attempts.first()
         while True:
             try:
-                return await self._send(attempt, attempts.destination or tls_name(attempt))
+                return await self._send(*_for_instance(request, attempts, address))
             except httpx.TransportError as error:
-                attempt = attempts.after(error)
+                address = _next_address(attempts, error)
 
-    async def _send(self, request: httpx.Request, name: _Name) -> httpx.Response:
-        with _as_connect_error(request):
+    async def _send(self, request: httpx.Request, name: PoolName) -> httpx.Response:
+        with _raising(httpx.ConnectError, request):
             pool = self._pools.acquire(name)
         body = _AsyncBody(self._pools, name)
         try:
@@ -235,7 +194,7 @@ class AsyncConsulTransport(_Transport[httpx.AsyncHTTPTransport], httpx.AsyncBase
     async def aclose(self) -> None:
         """End the watches, and close all connections."""
         try:
-            await asyncio.to_thread(self._lists.close)
+            await asyncio.to_thread(self._finder.lists.close)
         finally:
             for pool in self._pools.all():
                 await pool.aclose()
@@ -244,7 +203,7 @@ class AsyncConsulTransport(_Transport[httpx.AsyncHTTPTransport], httpx.AsyncBase
 class _Body(httpx.SyncByteStream):
     """The body of a response. Its pool is in use until it is closed."""
 
-    def __init__(self, pools: _Pools[httpx.HTTPTransport], name: _Name) -> None:
+    def __init__(self, pools: VerifiedPools[httpx.HTTPTransport], name: PoolName) -> None:
         self.stream: httpx.SyncByteStream = httpx.ByteStream(b"")
         self._pools = pools
         self._name = name
@@ -264,7 +223,7 @@ class _Body(httpx.SyncByteStream):
 class _AsyncBody(httpx.AsyncByteStream):
     """See L{_Body}."""
 
-    def __init__(self, pools: _Pools[httpx.AsyncHTTPTransport], name: _Name) -> None:
+    def __init__(self, pools: VerifiedPools[httpx.AsyncHTTPTransport], name: PoolName) -> None:
         self.stream: httpx.AsyncByteStream = httpx.ByteStream(b"")
         self._pools = pools
         self._name = name
