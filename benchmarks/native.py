@@ -1,11 +1,16 @@
 """
-What the mesh costs a Twisted client and server: with mesh: endpoints, two built-in proxies, and two Envoys.
+What the mesh costs Python programs, with and without proxies.
 
-    python -m benchmarks.native [--seconds 4]
+    python -m benchmarks.native [--seconds 4] [--only twisted|uvicorn]
 
-One client sends AMP requests one after the other: over one connection, and then each over a new one. The cluster has
-TLS and ACLs. Latency is the median. CPU time is that of client, server, proxies and client agent; memory is the
-resident memory of the same without the agent. After the row for plain TCP, the figures are those beyond it.
+The first table has a Twisted client and server: with mesh: endpoints, two built-in proxies, and two Envoys. One client
+sends AMP requests one after the other: over one connection, and then each over a new one. The cluster has TLS and ACLs.
+Latency is the median. CPU time is that of client, server, proxies and client agent; memory is the resident memory of
+the same without the agent. After the row for plain TCP, the figures are those beyond it.
+
+The second table has a FastAPI application with one worker: outside the mesh, under connect uvicorn, and behind an Envoy
+sidecar. An intention allows a prefix of paths. The client is http.client, with its own certificate in the mesh. Latency
+and CPU time are as above; memory is that of the application and its Envoy. All figures are totals.
 """
 
 from __future__ import annotations
@@ -28,6 +33,17 @@ from twisted.protocols import amp
 
 WAYS = ("plain TCP", "endpoints", "built-in proxies", "Envoys")
 COLUMNS = ("request ms", "request CPU ms", "connection ms", "connection CPU ms", "memory MiB")
+UVICORN_WAYS = ("uvicorn, outside the mesh", "connect uvicorn", "uvicorn behind Envoy")
+APPLICATION = """
+from fastapi import FastAPI
+
+app = FastAPI()
+
+
+@app.get("/orders/{number}")
+async def order(number: int):
+    return {"number": number}
+"""
 
 
 class _Ping(amp.Command):
@@ -40,9 +56,18 @@ class _Server(amp.AMP):
         return {}
 
 
-def _total(pids: list[str], *fields: int) -> int:
-    rows = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in ("self", *pids)]
+def _total(pids: list[Any], *fields: int) -> int:
+    rows = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids]
     return sum(int(row[field]) for row in rows for field in fields)
+
+
+def _milliseconds(times: list[float], ticks: int) -> list[float]:
+    """Return the median time of some steps, and the CPU time for each."""
+    return [1000 * statistics.median(times), 1000 * ticks / os.sysconf("SC_CLK_TCK") / len(times)]
+
+
+def _memory(pids: list[Any]) -> float:
+    return _total(pids, 21) * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 async def serve(reactor: Any, description: str) -> None:
@@ -68,13 +93,12 @@ async def call(reactor: Any, description: str, seconds: str, agent: str, *others
             await deferLater(reactor, 0.2)
     kept = await connectProtocol(endpoint, amp.AMP())
     for step in (lambda: kept.callRemote(_Ping), with_new_connection):
-        times, ticks, end = [], _total([agent, *others], 11, 12), time.perf_counter() + float(seconds)
+        times, ticks, end = [], _total(["self", agent, *others], 11, 12), time.perf_counter() + float(seconds)
         while (start := time.perf_counter()) < end:
             await step()
             times.append(time.perf_counter() - start)
-        cpu = (_total([agent, *others], 11, 12) - ticks) / os.sysconf("SC_CLK_TCK")
-        figures += [1000 * statistics.median(times), 1000 * cpu / len(times)]
-    print(json.dumps([*figures, _total([*others], 21) * os.sysconf("SC_PAGE_SIZE") / 2**20]))
+        figures += _milliseconds(times, _total(["self", agent, *others], 11, 12) - ticks)
+    print(json.dumps([*figures, _memory(["self", *others])]))
 
 
 def measure(cluster: Any, way: str, seconds: float) -> list[float]:
@@ -105,10 +129,79 @@ def measure(cluster: Any, way: str, seconds: float) -> list[float]:
     return list(json.loads(client.wait_for(r"^\[\d")))
 
 
+def _caller_context(cluster: Any, directory: Path) -> Any:
+    """Return the TLS context with which the service shop calls others."""
+    import ssl
+
+    roots, leaf = (cluster.agent.call("GET", f"/v1/agent/connect/ca/{name}") for name in ("roots", "leaf/shop"))
+    context = ssl.create_default_context(cadata="\n".join(root["RootCert"] for root in roots["Roots"]))
+    context.check_hostname = False
+    (directory / "shop.pem").write_text(leaf["CertPEM"] + leaf["PrivateKeyPEM"])
+    context.load_cert_chain(directory / "shop.pem")
+    return context
+
+
+def measure_uvicorn(cluster: Any, way: str, seconds: float) -> list[float]:
+    """Start the application in one way, call it, and return the figures."""
+    from contextlib import closing, suppress
+    from http.client import HTTPConnection, HTTPException, HTTPSConnection
+
+    from tests.mesh.harness import new_address
+    from tests.mesh.harness.agent import new_directory
+    from tests.real.process import until
+
+    name, directory, processes = f"api{UVICORN_WAYS.index(way)}", new_directory(), []
+    (directory / "main.py").write_text(APPLICATION)
+    shop = {"Name": "shop", "Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/orders/"}}]}
+    cluster.write(Kind="service-defaults", Name=name, Protocol="http")
+    cluster.write(Kind="service-intentions", Name=name, Sources=[shop])
+    inner = outer = new_address()
+    if way == "uvicorn behind Envoy":
+        service = cluster.service(name)
+        service.application.stop()
+        inner, outer, processes = service.application.address, service.address, [service.envoy.process]
+    module = ("txconsul", "connect", "uvicorn", f"-service={name}", "--") if way == "connect uvicorn" else ("uvicorn",)
+    options = f"--app-dir={directory}", f"--host={inner.host}", f"--port={inner.port}", "--no-access-log"
+    command = sys.executable, "-u", "-m", *module, "main:app", *options  # not forked, so that its memory is its own
+    processes.append(cluster.start_program(name, *command, env=cluster.agent.environment(cluster.token(name))))
+    context = None if way == UVICORN_WAYS[0] else _caller_context(cluster, directory)
+
+    def connect() -> HTTPConnection:
+        return HTTPSConnection(*outer, context=context) if context else HTTPConnection(*outer)
+
+    def status(connection: HTTPConnection, path: str = "/orders/7") -> int:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        response.read()
+        return response.status
+
+    def with_new_connection(path: str = "/orders/7") -> int:
+        with suppress(OSError, HTTPException), closing(connect()) as connection:
+            return status(connection, path)
+        return 0
+
+    until(lambda: with_new_connection() == 200, lambda: f"{way} does not serve: {processes[-1].output}")
+    assert with_new_connection("/admin") == (403 if context else 404), "the intention has no effect"
+    own, figures = [process.popen.pid for process in processes], []
+    pids = ["self", cluster.agent.process.popen.pid, *own]
+    with closing(connect()) as kept:
+        for step in (lambda: status(kept), with_new_connection):
+            times, ticks, end = [], _total(pids, 11, 12), time.perf_counter() + seconds
+            while (start := time.perf_counter()) < end:
+                assert step() == 200, processes[-1].output
+                times.append(time.perf_counter() - start)
+            figures += _milliseconds(times, _total(pids, 11, 12) - ticks)
+    figures.append(_memory(own))
+    for process in processes:
+        process.kill()
+    return figures
+
+
 def main() -> None:
-    """Print the table."""
+    """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=4.0, help="for each figure")
+    parser.add_argument("--only", choices=("twisted", "uvicorn"), help="one of the tables")
     for role in ("--serve", "--call"):
         parser.add_argument(role, nargs="+", help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -119,12 +212,19 @@ def main() -> None:
     cluster = Cluster()
     try:
         cluster.start()
-        print("| way |", " | ".join(COLUMNS), "|\n" + "|---" * (len(COLUMNS) + 1) + "|")
-        plain = measure(cluster, WAYS[0], options.seconds)
-        print(f"| {WAYS[0]} |", " | ".join(f"{one:.3f}" for one in plain), "|")
-        for way in WAYS[1:]:
-            pairs = zip(measure(cluster, way, options.seconds), plain, strict=True)
-            print(f"| {way} |", " | ".join(f"{one - base:+.3f}" for one, base in pairs), "|")
+        heading = f"| way | {' | '.join(COLUMNS)} |\n" + "|---" * (len(COLUMNS) + 1) + "|"
+        if options.only != "uvicorn":
+            print(heading)
+            plain = measure(cluster, WAYS[0], options.seconds)
+            print(f"| {WAYS[0]} |", " | ".join(f"{one:.3f}" for one in plain), "|")
+            for way in WAYS[1:]:
+                pairs = zip(measure(cluster, way, options.seconds), plain, strict=True)
+                print(f"| {way} |", " | ".join(f"{one - base:+.3f}" for one, base in pairs), "|")
+        if options.only != "twisted":
+            print(f"\n{heading}")
+            for way in UVICORN_WAYS:
+                figures = measure_uvicorn(cluster, way, options.seconds)
+                print(f"| {way} |", " | ".join(f"{one:.3f}" for one in figures), "|")
     finally:
         cluster.stop_programs()
         cluster.stop()
