@@ -36,7 +36,8 @@ class PlantedLeakTests(SynchronousTestCase):
             agent = churn.agent.agent
             vars(agent.local).setdefault("planted", {})[churn.name] = 1
             query_template.RENDERED_KEPT.append(churn.name)
-            churn.agent._clock.callLater(1e6, print, churn.name)
+            for _ in range(5):  # the number of the agent's own timers varies, and could hide a single one
+                churn.agent._clock.callLater(1e6, print, churn.name)
             agent.server.store.check_history.recent.append(None)
             query = {"Name": "$", "Template": {"Type": "name_prefix_match"}, "Service": {"Service": "web"}}
             churn.ok("DELETE", f"query/{churn.ok('POST', 'query', query)['ID']}")

@@ -34,7 +34,9 @@ class ReportTests(ProblemsTestCase):
         self.start()
         self.assertFinds("clock-skew", "The clock of client1 is 30.0 s behind")
         self.cluster["client2"].wall_offset = 900.0
-        self.cluster.advance(8)
+        # One look at the agent compares the clocks, and the next reports the result. Each waits for a gossip probe.
+        two_looks = 12
+        self.cluster.advance(two_looks)
         for agent in (self.client, self.server):
             finding = self.assertFinds("clock-skew", "client1, client2 is up to 900.0 s ahead", agent)
         self.assertEqual(finding["Nodes"], ["client1", "client2"])
@@ -44,7 +46,7 @@ class ReportTests(ProblemsTestCase):
         self.cluster.advance(30)
         self.assertFinds("clock-skew", "client1, client2")
         self.client.wall_offset = self.cluster["client2"].wall_offset = 0.0
-        self.assertHealthyAfter(8)
+        self.assertHealthyAfter(two_looks)
         received = self.reports_received()
         self.cluster.advance(30)
         self.assertEqual(self.reports_received(), received)
