@@ -86,6 +86,16 @@ class RequestsTests(MeshTestCase):
         self.assertEqual(context.verify_mode, ssl.CERT_REQUIRED)
         self.assertEqual(context.get_ca_certs(), make(context.destination).get_ca_certs())
 
+    def test_replacedContextClass(self):
+        """Nothing is sent if a library has replaced C{ssl.SSLContext} by a class that uses another context inside."""
+        db, inner = self.native("db"), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        inner.check_hostname, inner.verify_mode = False, ssl.CERT_NONE
+        for method in "wrap_socket", "wrap_bio":
+            self.enterContext(mock.patch.object(ssl_contexts._Context, method, getattr(inner, method)))
+        error = self.assertRaises(requests.ConnectionError, self.session())
+        self.assertIn("has replaced ssl.SSLContext", str(error))
+        self.assertEqual(db.requests, [])
+
     def test_proxies(self):
         """No proxy is used, also after redirects to both schemes. These keep the service's name."""
         places = {"/": "https://db.service.consul/secure", "/secure": f"{DB}plain", "/plain": "/last"}

@@ -26,10 +26,12 @@ class MeshDestination(NamedTuple):
         """
         Return a context whose handshakes fail unless the other side is this service.
 
-        @raise Unavailable: it cannot keep the limits of the C{mesh} entry.
+        @raise Unavailable: it cannot keep the limits of the C{mesh} entry, or would not check the identity.
         """
         context = _Context(ssl.PROTOCOL_TLS_CLIENT)
         context.destination, context.check_hostname = self, False
+        if not isinstance(context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO()), _Object):
+            raise Unavailable("a library such as truststore has replaced ssl.SSLContext, so identities are not checked")
         _load(self.credentials, OUTBOUND, context)
         return context
 
