@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from random import Random
@@ -34,14 +35,16 @@ class MeshLists:
         self._routing = routing
         self._failed = RecentFailures()
         self._subscriber: Subscriber | None = None
-        self._random, self._process = Random(), os.getpid()
+        self._random, self._lock, self._process = Random(), threading.Lock(), os.getpid()
         ADDRESS_READERS[self] = MeshLists.close
 
     def get(self, query: InstanceQuery) -> InstanceList:
         """Return the instances for one request."""
         if self._process != os.getpid():  # or all workers would choose the same instances
-            self._random, self._process = Random(), os.getpid()
-        subscriber = self._subscriber = self._subscriber or Subscriber(self._make_client()._connection, watches=True)
+            self._random, self._lock, self._process = Random(), threading.Lock(), os.getpid()
+        with self._lock:  # a second client, made by another thread, would never be closed
+            subscriber = self._subscriber or Subscriber(self._make_client()._connection, watches=True)
+            self._subscriber = subscriber
         datacenter = query.datacenter or subscriber.connection.datacenter
         upstream = MeshUpstream(
             query.service, self._random, tag=query.tag, datacenter=datacenter, routing=self._routing
@@ -85,7 +88,7 @@ class _MeshList(InstanceList):
         except TxconsulError as error:
             self.update(str(error))
             return
-        upstream.warn_of_ignored_entries(view, "Give the transport routing=True")
+        upstream.warn_of_ignored_entries(view, "Give the transport or the adapter routing=True")
         with suppress(StopIteration):
             datacenter = next(chosen.group.in_order(weighted=False)).datacenter
             self.destination, self._chosen = MeshDestination(credentials, chosen.service, datacenter), chosen
