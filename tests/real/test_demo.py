@@ -6,12 +6,17 @@ import contextlib
 import os
 import re
 import signal
+import sys
 import tempfile
 from functools import partial
+from importlib import metadata
 from pathlib import Path
+from unittest.mock import Mock
+from urllib.parse import urlsplit
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import ROOT
 from tests.cli.invoking import invoke
 from tests.real.process import COMMAND, ProcessTestCase
 from tests.waiting import DEADLINE_SECONDS
@@ -19,6 +24,7 @@ from txconsul.demo import cluster as demo_cluster
 from txconsul.demo.cluster import DemoCluster
 from txconsul.demo.tour import Tour
 from txconsul.testing import ClusterError, ProcessCluster, supervisor
+from txconsul.testing.process_cluster import fetch
 from txconsul.testing.supervisor import Supervisor, supervising
 
 
@@ -49,8 +55,11 @@ class DemoTests(ProcessTestCase):
         return demo, Supervisor(directory).pids().values()
 
     def test_tour(self):
-        """All steps pass, and nothing remains. Each step has a deadline of its own."""
-        tour = self.run_demo("tour")
+        """All steps pass without a uvicorn that fits, and nothing remains. Each step has a deadline of its own."""
+        (self.directory / "uvicorn.py").write_text("raise ModuleNotFoundError('uvicorn')")
+        (self.directory / "uvicorn-0.1.egg-info").write_text("Name: uvicorn\nVersion: 0.1\n")
+        variables = {"TMPDIR": str(self.temporary), "PYTHONPATH": os.pathsep.join([str(self.directory), str(ROOT)])}
+        tour = self.run_program(sys.executable, "-u", "-m", "txconsul", "demo", "tour", env=variables)
         self.assertEqual(tour.wait(10 * DEADLINE_SECONDS), 0, tour.output)
         self.assertIn("All 9 steps passed", tour.output)
         pids = re.findall(r"(?m)^dc\S+ +(?:running|leader) +(\d+)", tour.output)
@@ -68,13 +77,22 @@ class DemoTests(ProcessTestCase):
             self.assertIn(message, str(error))
 
     def test_healthy(self):
-        """The doctor can check everything, there are keys, and web calls db, which has no proxy."""
+        """The doctor can check everything, there are keys, and web calls db and api, which have no proxy."""
         with DemoCluster(datacenters=1, servers=1, clients=0) as demo:
             get = partial(demo.service_agent().call, "GET")
             self.comes(lambda: get("/v1/txconsul/diagnosis").get("NotChecked") or [], [])
             self.assertTrue(get("/v1/kv/?keys"))
-            (upstream,) = get("/v1/internal/ui/service-topology/web?kind=")["Upstreams"]
-            self.assertEqual((upstream["Name"], upstream["ConnectNative"]), ("db", True))
+            upstreams = get("/v1/internal/ui/service-topology/web?kind=")["Upstreams"]
+            self.assertEqual({one["Name"]: one["ConnectNative"] for one in upstreams}, {"db": True, "api": True})
+            api = urlsplit(demo.variables(demo.service_agent())["DEMO_API"]).port
+            self.assertEqual(fetch(api, "GET", "/orders"), b"api serves /orders to web\n")
+            self.assertIn(": 403 ", str(self.assertRaises(ClusterError, fetch, api, "GET", "/admin")))
+
+    def test_releasesOfUvicorn(self):
+        """An old release counts as none."""
+        missing = metadata.PackageNotFoundError()
+        self.patch(metadata, "version", Mock(side_effect=[missing, "0.46.1", "0.47.0", "1.0.0rc1"]))
+        self.assertEqual([demo_cluster._has_uvicorn() for _ in range(4)], [False, False, True, True])
 
     def test_interrupted(self):
         """After Ctrl-C, nothing remains."""

@@ -1,11 +1,17 @@
-"""The demo's cluster: C{web} in dc1 calls C{db} through the mesh, in another datacenter if its own has none."""
+"""
+The demo's cluster: C{web} in dc1 calls C{db} through the mesh, in another datacenter if its own has none.
+
+If uvicorn is installed, the proxy of C{web} also leads to C{api}, which has an intention for each request.
+"""
 
 from __future__ import annotations
 
 import json
+import re
 import tempfile
 from contextlib import suppress
 from functools import partial
+from importlib import metadata
 from pathlib import Path
 from typing import Self
 
@@ -21,13 +27,18 @@ _KEYS = {
     "config/web/settings": {"title": "Shop", "page_size": 25},
     "features/new-checkout": True,
 }
+_API_PERMISSIONS = [
+    {"Action": "deny", "HTTP": {"PathPrefix": "/admin"}},
+    {"Action": "allow", "HTTP": {"Methods": ["GET"]}},
+]
 
 
 class DemoCluster(ProcessCluster):
     """
     Adds services, keys and backups to the agents.
 
-    @ivar service_ports: the ports with plain HTTP, by the name of the program, such as C{dc1-web}.
+    @ivar service_ports: the ports with plain HTTP, by the name of the program, such as C{dc1-web}. That of
+        C{dc1-api} belongs to the proxy of C{web}.
     """
 
     service_ports: dict[str, int]
@@ -59,10 +70,6 @@ class DemoCluster(ProcessCluster):
             raise ClusterError("The demo is not ready yet.") from None
         return demo
 
-    def service_agent(self, datacenter: str = "dc1") -> ProcessAgent:
-        """Return the agent with a datacenter's services: its first client agent, or else its first server."""
-        return self.agents.get(f"{datacenter}-client1") or self.servers(datacenter)[0]
-
     def service_url(self, name: str) -> str:
         """Return the address of a service's program."""
         return f"http://{HOST}:{self.service_ports[name]}"
@@ -74,7 +81,7 @@ class DemoCluster(ProcessCluster):
             "CONSUL_HTTP_ADDR": agent.url,
             "CONSUL_GRPC_ADDR": f"http://{HOST}:{agent.ports['grpc']}",
             "CONSUL_HTTP_TOKEN_FILE": str(self.supervisor.directory / TOKEN_FILE),
-            "DEMO_WEB": self.service_url("dc1-web"),
+            **{f"DEMO_{name.removeprefix('dc1-').upper()}": self.service_url(name) for name in self.service_ports},
         }
 
     def programs(self, target: str) -> list[str]:
@@ -112,12 +119,19 @@ class DemoCluster(ProcessCluster):
             self._start_db(datacenter)
         for datacenter in self.datacenters:  # first, or web's agent would keep an empty result for an outage
             self._wait_until_healthy("db", datacenter)
+        self.service_ports = {}
+        if _has_uvicorn():
+            self._start_api()
+        else:
+            self._progress("Leaving out the service api, which needs: pip install 'uvicorn>=0.47'")
         self._start_web()
 
     def _wait_until_ready(self) -> None:
         super()._wait_until_ready()
         self._wait_until_healthy("web", "dc1", "dc1-web-proxy")
         self.supervisor.wait("web to reach db", self.ask_web, ["dc1-web-proxy", "dc1-db"])
+        if port := self.service_ports.get("dc1-api"):
+            self.supervisor.wait("web to reach api", partial(fetch, port, "GET", "/"), ["dc1-web-proxy", "dc1-api"])
         for datacenter in self.datacenters:
             self.supervisor.wait(f"a backup of {datacenter}", partial(self._backups, datacenter))
         self._write("services.json", self.service_ports)
@@ -136,34 +150,39 @@ class DemoCluster(ProcessCluster):
         service = {"Service": "db", "Failover": {"Datacenters": self.datacenters[1:]}}
         return agent.call("GET", "/v1/query") or agent.call("POST", "/v1/query", {"Name": "db", "Service": service})
 
-    def _create_token(self, service: str, datacenter: str) -> str:
-        """Create a token for only this service, write it to a file, and return its secret."""
-        name = f"{datacenter}-{service}"
-        token = {"Description": name, "ServiceIdentities": [{"ServiceName": service}]}
-        secret: str = self._put(self.service_agent(datacenter), "/v1/acl/token", token)["SecretID"]
-        self._write(f"{name}.token", secret)
-        return secret
-
     def _start_db(self, datacenter: str) -> None:
         """Start C{db}, which registers itself and needs no proxy."""
         name, agent = f"{datacenter}-db", self.service_agent(datacenter)
-        self._create_token("db", datacenter)
+        self._create_token(name, "db", datacenter)
         self.supervisor.start(name, "txconsul.demo.db", name, str(self._free_port()), agent.url, f"{name}.token")
+
+    def _start_api(self) -> None:
+        """Start C{api}, and let C{web} send it each GET outside of C{/admin}."""
+        self._progress("Starting the service api")
+        for entry in (
+            {"Kind": "service-defaults", "Protocol": "http"},
+            {"Kind": "service-intentions", "Sources": [{"Name": "web", "Permissions": _API_PERMISSIONS}]},
+        ):
+            self._put(self.service_agent(), "/v1/config", {"Name": "api", **entry})
+        self.start_uvicorn("api", "txconsul.demo.api:app", f"--app-dir={self.supervisor.directory}")
+        self.service_ports["dc1-api"] = self._free_port()
 
     def _start_web(self) -> None:
         """Start and register C{web} and its proxy. It tries the service C{db}, and then the prepared query."""
         name, agent = "dc1-web", self.service_agent()
         port, proxy_port = self._free_port(), self._free_port()
-        upstreams = {"service": self._free_port(), "prepared_query": self._free_port()}
-        self.service_ports = {name: port}
+        upstreams = {(kind, "db"): self._free_port() for kind in ("service", "prepared_query")}
+        self.service_ports[name] = port
         self.supervisor.start(name, "txconsul.demo.web", name, *map(str, (port, *upstreams.values())))
+        if "dc1-api" in self.service_ports:
+            upstreams["service", "api"] = self.service_ports["dc1-api"]
         sidecar = {
             "Port": proxy_port,
             "Proxy": {
                 "Config": {"bind_address": HOST},
                 "Upstreams": [
-                    {"DestinationType": kind, "DestinationName": "db", "LocalBindPort": number}
-                    for kind, number in upstreams.items()
+                    {"DestinationType": kind, "DestinationName": service, "LocalBindPort": number}
+                    for (kind, service), number in upstreams.items()
                 ],
             },
             "Checks": [
@@ -173,9 +192,16 @@ class DemoCluster(ProcessCluster):
         }
         check = {"Name": "web responds", "HTTP": f"{self.service_url(name)}/health", "Interval": "1s"}
         definition = {"Name": "web", "Port": port, "Check": check, "Connect": {"SidecarService": sidecar}}
-        self._put(agent, "/v1/agent/service/register", definition, self._create_token("web", "dc1"))
+        self._put(agent, "/v1/agent/service/register", definition, self._create_token(name, "web", "dc1"))
         flags = f"-http-addr={agent.url}", f"-token-file={name}.token", "-sidecar-for=web"
         self.supervisor.start(f"{name}-proxy", "txconsul", "connect", "proxy", *flags)
+
+
+def _has_uvicorn() -> bool:
+    """Return whether a release of uvicorn is installed that can serve in the mesh."""
+    with suppress(metadata.PackageNotFoundError):
+        return [*map(int, re.findall(r"\d+", metadata.version("uvicorn")))] >= [0, 47]
+    return False
 
 
 def _is_own_and_running(directory: Path) -> bool:

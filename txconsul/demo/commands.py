@@ -26,7 +26,7 @@ Try this in another terminal:
     eval "$(txconsul demo env)"
     txconsul members
     txconsul kv get -recurse
-    curl $DEMO_WEB
+    curl $DEMO_WEB{api}
     txconsul demo kill leader
     txconsul operator raft list-peers
     txconsul doctor
@@ -88,8 +88,8 @@ def run(call: Call) -> int:
     Usage: txconsul demo [options]
 
       Runs secured datacenters on free ports of 127.0.0.1, with a service web that
-      calls a service db through the mesh. Ctrl-C ends all processes, and deletes
-      their files.
+      calls a service db through the mesh. If uvicorn is installed, there is also a
+      service api. Ctrl-C ends all processes, and deletes their files.
 
       Use the subcommands in another terminal. If several demos run, TXCONSUL_DEMO
       names the directory of one.
@@ -99,7 +99,8 @@ def run(call: Call) -> int:
     sizes = call.flags["datacenters"], call.flags["servers"], call.flags["clients"]
     with suppress(Interrupted), _new_demo(call, *sizes) as demo:
         url, token = demo.service_agent().url, demo.management_token
-        call.print(_READY.format(directory=demo.supervisor.directory, url=url, token=token))
+        api = "\n    curl $DEMO_API/orders $DEMO_API/admin" if "dc1-api" in demo.service_ports else ""
+        call.print(_READY.format(directory=demo.supervisor.directory, url=url, token=token, api=api))
         while demo.supervisor.pids():  # this fails if the supervisor was killed
             sleep(1)
     return 0
@@ -138,7 +139,7 @@ def env(call: Call) -> None:
 
       Prints the variables with which commands use an agent of the demo, with all
       permissions. The default is the agent of the service web. DEMO_WEB is the
-      address of that service.
+      address of that service. Requests to DEMO_API reach api as those of web.
 
           $ eval "$(txconsul demo env dc2-client1)"
     """

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import sys
-import tempfile
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -26,7 +25,6 @@ from txconsul.testing.process_cluster import HOST
 
 async def _serve(reactor: Any, name: str, port: str, agent: str, token_file: str) -> None:
     os.environ.update(CONSUL_HTTP_ADDR=agent, CONSUL_HTTP_TOKEN_FILE=token_file)
-    tempfile.tempdir = os.getcwd()  # so that the lock file of the registration is deleted with the demo
     root = Resource()
     root.putChild(b"", Data(f"{name}\n".encode(), "text/plain"))
     site = Site(root)

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from txconsul.net.memory import Conditions
     from txconsul.testing.memory_agent import MemoryAgent
     from txconsul.testing.memory_cluster import MemoryCluster
-    from txconsul.testing.process_cluster import ProcessAgent, ProcessCluster
+    from txconsul.testing.process_cluster import ProcessAgent, ProcessCluster, ProcessService
     from txconsul.testing.real_server import TestServer
     from txconsul.testing.server_process import ConsulCluster, ConsulServer
     from txconsul.testing.supervisor import ClusterError
@@ -30,6 +30,7 @@ __all__ = [
     "MemoryCluster",
     "ProcessAgent",
     "ProcessCluster",
+    "ProcessService",
     "Response",
     "TestServer",
 ]
@@ -43,6 +44,7 @@ _MODULES = {
     "MemoryCluster": "txconsul.testing.memory_cluster:MemoryCluster",
     "ProcessAgent": "txconsul.testing.process_cluster:ProcessAgent",
     "ProcessCluster": "txconsul.testing.process_cluster:ProcessCluster",
+    "ProcessService": "txconsul.testing.process_cluster:ProcessService",
     "Response": "txconsul.net.http.http1:Response",
     "TestServer": "txconsul.testing.real_server:TestServer",
 }

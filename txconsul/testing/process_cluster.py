@@ -7,11 +7,14 @@ All that is known about a cluster is in its directory, so that other processes c
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection, HTTPException
+from itertools import count
 from pathlib import Path
 from typing import Any, Self
+from urllib.parse import quote
 
 from txconsul.system.ports import PortReservation
 from txconsul.testing.supervisor import ClusterError, Supervisor, supervising
@@ -102,6 +105,48 @@ class ProcessAgent:
         return self._supervisor.log(self.name)
 
 
+class ProcessService:
+    """
+    Controls one instance that L{ProcessCluster.start_uvicorn} has started.
+
+    @ivar name: its ID in the catalog, such as C{dc1-web}.
+    @ivar port: at which it accepts mutual TLS.
+    """
+
+    def __init__(self, supervisor: Supervisor, agent: ProcessAgent, service: str, name: str, port: int) -> None:
+        self._supervisor = supervisor
+        self._agent = agent
+        self._service = service
+        self.name = name
+        self.port = port
+
+    @property
+    def pid(self) -> int | None:
+        """Return the ID of its process, or None while it does not run."""
+        return self._supervisor.pids().get(self.name)
+
+    def kill(self) -> None:
+        """End its process by SIGKILL. It stays healthy in the catalog until its check expires."""
+        self._supervisor.kill(self.name)
+
+    def start(self) -> None:
+        """Start it again at its port, and wait until it listens and is healthy."""
+        self._supervisor.start(self.name)
+        self._supervisor.wait(self.name, self._serves, [self.name])
+
+    def log(self) -> list[str]:
+        """Return the lines that it has written."""
+        return self._supervisor.log(self.name)
+
+    def _serves(self) -> bool:
+        rows = self._agent.call("GET", f"/v1/health/connect/{quote(self._service)}?passing")
+        with suppress(OSError), closing(HTTPConnection(HOST, self.port, timeout=_REQUEST_SECONDS)) as connection:
+            if any(row["Service"]["ID"] == self.name for row in rows):
+                connection.connect()  # the catalog may still have the killed process
+                return True
+        return False
+
+
 class ProcessCluster:
     """
     Runs the datacenters C{dc1}, C{dc2} and so on, with TLS, gossip keys and ACLs. C{with} starts and stops it.
@@ -171,6 +216,34 @@ class ProcessCluster:
             raise ClusterError(f"{datacenter} has no quorum: {len(running)} of its {len(servers)} servers run.")
         return self.supervisor.wait(f"a leader in {datacenter}", lambda: [one for one in running if one.leads])[0]
 
+    def service_agent(self, datacenter: str = "dc1") -> ProcessAgent:
+        """Return the agent with a datacenter's services: its first client agent, or else its first server."""
+        return self.agents.get(f"{datacenter}-client1") or self.servers(datacenter)[0]
+
+    def start_uvicorn(self, service: str, app: str, *options: str, datacenter: str = "dc1") -> ProcessService:
+        """
+        Run an application by C{txconsul connect uvicorn}, and wait until it is healthy.
+
+        It gets a free port, and a token with the service's identity. Each call starts another instance.
+
+        @param app: such as C{main:app}. The module is looked for in the present directory, or in C{--app-dir}.
+        @param options: for uvicorn, such as C{--interface=wsgi}.
+        """
+        if any(option.startswith(("--workers", "--reload")) for option in options):
+            raise ClusterError("--workers and --reload start processes that would outlive the cluster.")
+        agent, port, taken = self.service_agent(datacenter), self._free_port(), self.supervisor.pids()
+        names = (f"{datacenter}-{service}{f'-{number}' if number > 1 else ''}" for number in count(1))
+        name = next(name for name in names if name not in taken)
+        self._create_token(name, service, datacenter)
+        token_file = self.supervisor.directory / f"{name}.token"
+        flags = f"-service={service}", f"-id={name}", f"-http-addr={agent.url}", f"-token-file={token_file}"
+        own = f"--host={HOST}", f"--port={port}", "--workers=1"  # whatever WEB_CONCURRENCY says
+        command = "connect", "uvicorn", *flags, "--", app, f"--app-dir={os.getcwd()}", *options, *own
+        self.supervisor.start(name, "txconsul", *command)
+        instance = ProcessService(self.supervisor, agent, service, name, port)
+        self.supervisor.wait(name, instance._serves, [name])
+        return instance
+
     def cut(self, one: str, other: str) -> None:
         """Cut the link between the servers of two datacenters, in both directions."""
         if one == other:
@@ -227,8 +300,8 @@ class ProcessCluster:
         agents = []
         for datacenter in (f"dc{number + 1}" for number in range(self._datacenter_count)):
             (self.supervisor.directory / "cuts" / datacenter).mkdir(parents=True)
-            for role, count in self._counts.items():
-                for name in (f"{datacenter}-{role}{number + 1}" for number in range(count)):
+            for role, size in self._counts.items():
+                for name in (f"{datacenter}-{role}{number + 1}" for number in range(size)):
                     agents.append(self._settings(name, datacenter, role == "server"))
                     self._write(f"{name}.json", agents[-1])
         self._write("agents.json", agents)
@@ -275,6 +348,13 @@ class ProcessCluster:
     def _put(self, agent: ProcessAgent, path: str, body: object, token: str = "") -> Any:
         """Repeat a write until it succeeds."""
         return self.supervisor.wait(agent.name, lambda: [agent.call("PUT", path, body, token)], [agent.name])[0]
+
+    def _create_token(self, name: str, service: str, datacenter: str) -> str:
+        """Create a token for only this service, write it to the file of a program, and return its secret."""
+        token = {"Description": name, "ServiceIdentities": [{"ServiceName": service}]}
+        secret: str = self._put(self.service_agent(datacenter), "/v1/acl/token", token)["SecretID"]
+        self._write(f"{name}.token", secret)
+        return secret
 
     def _invite(self, agent: ProcessAgent, via: ProcessAgent, **body: str) -> None:
         self._write(f"{agent.name}.invitation", self._put(via, "/v1/invitation", body)["Invitation"])

@@ -125,7 +125,7 @@ def supervising(prefix: str) -> Iterator[Supervisor]:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[listener.fileno()],
-                env=child_environment(directory),
+                env={**child_environment(directory), "TMPDIR": str(directory)},  # so that lock files are deleted too
                 start_new_session=True,  # the terminal's signals are for the owner
             )
             stack.callback(_end, process)

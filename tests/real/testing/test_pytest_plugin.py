@@ -293,6 +293,14 @@ class PytestTests(SynchronousTestCase):
         examples = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
         self.assertIn("5 passed", self.run_pytest("\n".join(examples)))
 
+    def test_applicationInTheMesh(self) -> None:
+        """The example with C{start_uvicorn} passes."""
+        if not PAGE.is_file():
+            self.skipTest("there is no documentation beside the tests")
+        section = PAGE.read_text().partition("\n## An application in the mesh\n")[2]
+        (self.directory / "main.py").write_text("from txconsul.demo.api import app")
+        self.assertIn("1 passed", self.run_pytest(re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0]))
+
     def test_costsNothing(self) -> None:
         """Runs that do not use the fixtures import only the plugin itself; setup.cfg names it."""
         code = (
