@@ -1,7 +1,7 @@
 """
 What the mesh costs Python programs, with and without proxies.
 
-    python -m benchmarks.native [--seconds 4] [--only twisted|uvicorn]
+    python -m benchmarks.native [--seconds 4] [--only twisted|uvicorn] [--instances 20000] [--consul PROGRAM]
 
 The first table has a Twisted client and server: with mesh: endpoints, two built-in proxies, and two Envoys. One client
 sends AMP requests one after the other: over one connection, and then each over a new one. The cluster has TLS and ACLs.
@@ -197,11 +197,22 @@ def measure_uvicorn(cluster: Any, way: str, seconds: float) -> list[float]:
     return figures
 
 
+def register_others(cluster: Any, count: int) -> None:
+    """Register native instances of 50 other services, one of each on a node."""
+    for number in range(count // 50):
+        node = {"Node": f"other-{number}", "Address": f"10.1.{number // 250}.{number % 250}"}
+        services = [{"Service": f"other-{one}", "Port": 80, "Connect": {"Native": True}} for one in range(50)]
+        operations = [{"Service": {"Verb": "set", "Node": node["Node"], "Service": one}} for one in services]
+        cluster.server.call("PUT", "/v1/txn", [{"Node": {"Verb": "set", "Node": node}}, *operations])
+
+
 def main() -> None:
     """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=4.0, help="for each figure")
     parser.add_argument("--only", choices=("twisted", "uvicorn"), help="one of the tables")
+    parser.add_argument("--instances", type=int, default=0, help="of other services, in the catalog")
+    parser.add_argument("--consul", help="the path of Consul, whose agents are used; only for the first table")
     for role in ("--serve", "--call"):
         parser.add_argument(role, nargs="+", help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -209,9 +220,10 @@ def main() -> None:
         react(serve if options.serve else call, options.serve or options.call)
     from tests.mesh.harness import Cluster  # only here, or it would count as memory of the programs
 
-    cluster = Cluster()
+    cluster = Cluster(program=[options.consul]) if options.consul else Cluster()
     try:
         cluster.start()
+        register_others(cluster, options.instances)
         heading = f"| way | {' | '.join(COLUMNS)} |\n" + "|---" * (len(COLUMNS) + 1) + "|"
         if options.only != "uvicorn":
             print(heading)
@@ -220,7 +232,7 @@ def main() -> None:
             for way in WAYS[1:]:
                 pairs = zip(measure(cluster, way, options.seconds), plain, strict=True)
                 print(f"| {way} |", " | ".join(f"{one - base:+.3f}" for one, base in pairs), "|")
-        if options.only != "twisted":
+        if options.only != "twisted" and not options.consul:
             print(f"\n{heading}")
             for way in UVICORN_WAYS:
                 figures = measure_uvicorn(cluster, way, options.seconds)

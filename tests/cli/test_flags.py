@@ -27,10 +27,12 @@ from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.commands import debug, watch
 from txconsul.cli.commands import exec as remote_exec
 from txconsul.cli.commands.acl import browser_login
+from txconsul.cli.commands.mesh import uvicorn as uvicorn_command
 from txconsul.cli.commands.mesh.firewall import Firewall
 from txconsul.cli.commands.troubleshoot import ports
 from txconsul.cli.dispatch import command_function, dispatch
 from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.client.web import uvicorn
 from txconsul.testing import MemoryCluster
 
 #: The flags of the agent are settings; see tests/configuration/test_flags.py.
@@ -146,6 +148,8 @@ class FlagTests(SynchronousTestCase):
         self.patch(Firewall, "apply", lambda firewall, rules: self.finish((vars(firewall), rules)))
         self.patch(browser_login, "log_in", lambda call, address: self.finish(address))
         self.patch(browser_login, "open_browser", lambda call, url: self.finish(url))
+        self.patch(uvicorn_command, "os", SimpleNamespace(environ={}))
+        self.patch(uvicorn, "run_command_line", self.run_uvicorn)
         self.patch(ports, "_is_open", lambda host, port: False)
 
     def write_files(self):
@@ -196,6 +200,10 @@ class FlagTests(SynchronousTestCase):
     def finish(self, effect):
         self.effects.append(effect)
         raise Finished
+
+    def run_uvicorn(self, arguments, **instance):
+        variables, uvicorn_command.os.environ = uvicorn_command.os.environ, {}
+        self.finish((arguments, instance, variables))
 
     def connect(self, settings):
         return APIClient(settings, lambda request: self.respond(settings, request))

@@ -32,7 +32,7 @@ class NativeTests(MeshTestCase):
 
     def check_both_directions(self, cluster):
         cluster.allow("shop", "web")
-        (self.directory / "greeting.py").write_text(examples("python.md", "Serve").blocks[0][1])
+        (self.directory / "greeting.py").write_text(examples("python.md", "Serve").blocks[-1][1])
         host, port = new_address()
         arguments = ("web", f"--listen=mesh:web:tcp:{port}:interface={host}", "--class=greeting.Greeting")
         paths = os.pathsep.join([str(self.directory), str(ROOT)])

@@ -55,7 +55,7 @@ class ReadmeTests(ProcessTestCase):
         (self.directory / "docs" / "page").write_text("hello")
         self.started()
         env = {"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}"}
-        ((command,),) = blocks(text)
+        (command,), _ = blocks(text)
         arguments = command.removeprefix("$ twist ").replace(":8443", f":0:interface={self.bind_host}")
         self.run_program(*TWIST, *shlex.split(arguments), env=env)
         self.comes(lambda: len(self.ask("GET", "/v1/health/connect/web?passing").json()), 1)

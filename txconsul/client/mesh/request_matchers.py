@@ -110,7 +110,7 @@ def _string_matcher(fields: Mapping[str, Any], is_decoded: bool) -> Callable[[by
     if "safe_regex" in fields:
         pattern = _whole_text_pattern(fields["safe_regex"]["regex"])
         # A dot matches no line break, behind which a decoded path could otherwise evade a denial.
-        return lambda text: pattern.search(text.replace(b"\n", b"%0A").decode("utf-8", "replace"))
+        return lambda text: pattern.search(text.replace(b"\n", b"%0A").decode("latin-1"))
     (kind,) = fields.keys() - {"ignore_case"}
     compare, expected = _COMPARISONS[kind], unquote_to_bytes(fields[kind]) if is_decoded else fields[kind].encode()
     if fields.get("ignore_case"):
@@ -121,4 +121,5 @@ def _string_matcher(fields: Mapping[str, Any], is_decoded: bool) -> Callable[[by
 
 @lru_cache(maxsize=256)
 def _whole_text_pattern(regex: str) -> Pattern:
-    return Pattern(rf"\A(?:{regex})\z", _allowance)
+    """Compile a pattern for which each byte is one character, as Envoy does."""
+    return Pattern(rf"\A(?:{regex.encode().decode('latin-1')})\z", _allowance)

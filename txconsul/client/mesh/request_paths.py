@@ -22,6 +22,7 @@ _UNUSUAL = re.compile(rb'[%"<>^`{|}\\]|/\.|//')
 _NOT_ALLOWED = re.compile(rb"[^\x21-\x7e]|#")
 #: A percent sign that begins an escape only because others behind it were decoded, as in C{%%32%65}.
 _NEW_ESCAPE = re.compile(rb"\0(?=[0-9A-Fa-f]{2})")
+_DOTS_WITH_PARAMETERS = re.compile(rb"(/\.\.?);[^/]*")
 _LONE_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 
 
@@ -59,9 +60,10 @@ def normalized(path: bytes, rules: RequestNormalizationMeshConfig) -> bytes:
     if action in ("UNESCAPE_AND_FORWARD", "UNESCAPE_AND_REDIRECT"):
         path = _ESCAPED_SLASH.sub(lambda match: bytes.fromhex(match[0][1:].decode()), path)
     if not rules.insecure_disable_path_normalization:
+        path = _DOTS_WITH_PARAMETERS.sub(rb"\1", path)
         path = _without_dot_segments(_with_normal_escapes(path).replace(b"\\", b"/"))
-    if rules.merge_slashes:
-        path = re.sub(rb"//+", b"/", path)
+    if rules.merge_slashes:  # of a path that has only slashes, Envoy keeps two
+        path = re.sub(rb"//+", b"/", path) if path.strip(b"/") else path[:2]
     if action == "UNESCAPE_AND_REDIRECT":
         raise RedirectedPath(path)
     return path

@@ -41,8 +41,10 @@ def server_context(credentials: MeshCredentials, protocols: list[str]) -> ssl.SS
     Return a context whose handshakes need a certificate of the mesh. It issues no tickets, so each is checked anew.
 
     @param protocols: for ALPN.
-    @raise Unavailable: it cannot keep the limits of the C{mesh} entry.
+    @raise Unavailable: it cannot keep the limits of the C{mesh} entry, or would trust other authorities.
     """
+    if ssl.SSLContext.__module__ != "ssl":
+        raise Unavailable("a library such as truststore has replaced ssl.SSLContext, and may trust other authorities")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.verify_mode, context.num_tickets = ssl.CERT_REQUIRED, 0
     context.options |= ssl.OP_NO_TICKET

@@ -16,7 +16,7 @@ from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.web.asgi import Application, Message, Receive, Send
 from txconsul.client.web.caller import KEY, MeshCaller
-from txconsul.client.web.mesh_listener import MeshConnection, MeshListener, VerifiedPeer
+from txconsul.client.web.mesh_listener import ConnectedService, MeshConnection, MeshListener
 from txconsul.connect.spiffe import ServiceID, parse_spiffe_id
 from txconsul.errors import BadRequest, PermissionDenied, TxconsulError, Unavailable
 from txconsul.records.config_entry.base import HTTP_LIKE
@@ -45,7 +45,7 @@ class GuardedApp:
         self._root_path = root_path
         self._has_lifespan = has_lifespan
         #: The open WebSockets, with their handshakes.
-        self._sockets: dict[MeshConnection, tuple[VerifiedPeer, JudgedRequest]] = {}
+        self._sockets: dict[MeshConnection, tuple[ConnectedService, JudgedRequest]] = {}
         self._reviewing: asyncio.Task[None] | None = None
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
@@ -78,7 +78,7 @@ class GuardedApp:
                 self._reviewing.cancel()
                 self._reviewing = None
 
-    async def _admit(self, connection: MeshConnection, scope: Message) -> tuple[VerifiedPeer, JudgedRequest]:
+    async def _admit(self, connection: MeshConnection, scope: Message) -> tuple[ConnectedService, JudgedRequest]:
         """Return the caller of a request, and what the application gets of it. @raise TxconsulError: it is refused."""
         if (peer := connection.peer) is None:
             raise PermissionDenied(connection.refusal)
@@ -90,7 +90,7 @@ class GuardedApp:
             raise PermissionDenied(f"{peer.id} may not come in: {denial}")
         return peer, request
 
-    def _read(self, scope: Message, peer: VerifiedPeer, credentials: MeshCredentials) -> JudgedRequest:
+    def _read(self, scope: Message, peer: ConnectedService, credentials: MeshCredentials) -> JudgedRequest:
         method, requirements = scope.get("method", "GET"), credentials.requirements
         if _SMALL_LETTER.search(method):
             raise BadRequest("the method of a request has small letters")
@@ -106,7 +106,7 @@ class GuardedApp:
         return JudgedRequest(method.encode(), path, scope["query_string"], [*headers, (HEADER, peer.header)])
 
     async def _denial(
-        self, peer: VerifiedPeer, request: JudgedRequest, credentials: MeshCredentials, rules: IntentionRules
+        self, peer: ConnectedService, request: JudgedRequest, credentials: MeshCredentials, rules: IntentionRules
     ) -> str:
         requirements = credentials.requirements
         if rules.default_allow is None or requirements.protocol not in HTTP_LIKE:

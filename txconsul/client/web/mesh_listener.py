@@ -29,7 +29,7 @@ _NEED_HTTP2 = ("http2", "grpc")
 _log = logging.getLogger("txconsul.client.mesh")
 
 
-class VerifiedPeer(NamedTuple):
+class ConnectedService(NamedTuple):
     """
     The service at the other end of a connection.
 
@@ -50,7 +50,7 @@ class MeshConnection:
     """
 
     transport: asyncio.Transport
-    peer: VerifiedPeer | None = None
+    peer: ConnectedService | None = None
     refusal = "the connection was not verified"
 
 
@@ -129,11 +129,11 @@ class MeshListener(ssl.SSLContext):
 
 
 @lru_cache(maxsize=256)
-def _identify(credentials: MeshCredentials, der: bytes) -> VerifiedPeer:
+def _identify(credentials: MeshCredentials, der: bytes) -> ConnectedService:
     """Read a verified certificate. @raise TxconsulError: it is not that of a service of the trust domain."""
     certificate = x509.load_der_x509_certificate(der)
     id = credentials.identify(uris_of(certificate))
     pem = quote(ssl.DER_cert_to_PEM_cert(der), safe="")
     # The subject stays empty, since the owner of a certificate may have chosen it.
     header = f'By={credentials.uri};Hash={sha256(der).hexdigest()};Cert="{pem}";Subject="";URI={id}'
-    return VerifiedPeer(id, certificate.serial_number, header.encode())
+    return ConnectedService(id, certificate.serial_number, header.encode())

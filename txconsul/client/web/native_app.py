@@ -45,7 +45,7 @@ class NativeService:
         offers_http2: bool,
     ) -> None:
         """Make the parts for a server at a host and a port. See L{NativeInstance} and L{MeshListener} for the rest."""
-        self.client = Client(idle_max=1)
+        self.client = Client(idle_max=0)
         connection = self.client._connection
         self.instance = NativeInstance(
             connection, service, host, port, id=id, address=address, tags=tags, meta=meta, drain=0, ttl=TTL
@@ -61,10 +61,12 @@ class NativeService:
 
     def is_ready(self) -> bool:
         """Return whether callers can be admitted."""
+        has_credentials = False
         try:
+            has_credentials = bool(self.inbound.present())
             self.listener.present_context()
-        except Unavailable as error:  # the data plane logs its own errors
-            if isinstance(error, UnusableCertificate):
+        except Unavailable as error:
+            if has_credentials or isinstance(error, UnusableCertificate):  # the data plane logs the other errors
                 self.listener.warn(str(error))
             return False
         return True
