@@ -80,6 +80,7 @@ class MemoryAgent:
         self.wall_offset = 0.0
         self.agent: Agent | None = None
         self._service: Service | None = None
+        self._waiting_for_stop: list[Deferred[None]] = []
         self.failure: Failure | None = None
         self.disk = MemoryDisk(sync_seconds=lambda: 0.0)
         self.events_disk = MemoryDisk(sync_seconds=lambda: self.disk.sync_seconds())
@@ -183,8 +184,16 @@ class MemoryAgent:
         """
         if self._service is None:
             return succeed(None)
-        stopped: Deferred[None] = self._service.stopService()
-        return stopped.addCallback(lambda _: self.kill())
+        waiting, stopped = self._waiting_for_stop, Deferred[None]()
+        waiting.append(stopped)
+
+        def report(result: Failure | None) -> None:
+            for one in waiting:
+                one.callback(result)  # type: ignore[arg-type]  # a failure is passed on
+
+        if len(waiting) == 1:  # a second signal changes nothing
+            self._service.stopService().addCallback(lambda _: self.kill()).addBoth(report)
+        return stopped
 
     def kill(self, silent: bool = False, *, loses: Random | None = None) -> None:
         """
@@ -197,6 +206,7 @@ class MemoryAgent:
         if self._service is None or self._network is None:
             return
         self._service = self.agent = None
+        self._waiting_for_stop = []
         self._clock.end()
         self._network.kill(silent)
         self.disk.crash(loses)

@@ -35,7 +35,7 @@ ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 VARIABLE = re.compile(
     r"""
     [0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12} | \d{4}-\d\d-\d\dT[\d:.]+Z | 777\d{4}
-    | -?\d\.\d{6,}(e-\d+)? | &dc=dc1 | at\ index\ \d+
+    | -?\d\.\d{6,}(e-\d+)? | 1e-05 | &dc=dc1 | at\ index\ \d+
     | "(\w*Index|\w*Hash|LastContact|PeeringToken|ExpiresAt)":\s*("[^"]*"|\d+)
     | (rpc\ error\ making\ call:\ )+
     """,
