@@ -37,7 +37,7 @@ PACKAGES = {
     2: ["net", "children", "storage", "plugins", "system"],
     3: [
         *("process", "runner", "driver", "following", "load", "consensus", "gossip"),
-        *("rpc", "yamux", "grpc", "http", "transports"),
+        *("rpc", "yamux", "grpc", "http", "http2", "transports"),
     ],
     4: ["door", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
@@ -82,7 +82,7 @@ OWNERS = {
     "http.connection": "http.streaming",
     "http.http2_connection": "http.http2_stream",
     "http.parser": "http.request",
-    "http.server": "http.connection http.connection_time_limits http.http2_connection",
+    "http.server": "http.connection http.connection_time_limits http.http2_connection http.http2_memory",
     "rpc.raft.transport": "rpc.raft.responder",
     "serf.node": "serf.swim_delegate",
     "simulation.datacenters.world": " ".join(
@@ -202,12 +202,12 @@ class LayerTests(SynchronousTestCase):
         self.assertEqual(needless, [], "remove these from OWNERS")
 
     def test_oneTLSAndOneHTTP2(self) -> None:
-        """Only C{net/tls} drives OpenSSL's handshake, and all HTTP/2 uses C{grpc/http2.py}."""
+        """Only C{net/tls} drives OpenSSL's handshake, and all HTTP/2 uses the package C{http2}."""
         shaking = [module for module, path in modules().items() if ".bio_write(" in path.read_text()]
         self.assertEqual([module for module in shaking if not module.startswith("txconsul.net.tls.")], [])
         users = {(name.split(".")[0], module) for module, path in modules().items() for name, _ in imports(path)}
         found = {user for user in users if user[0] in ("h2", "hyperframe", "hpack")}
-        self.assertEqual(found, {("hpack", "txconsul.grpc.http2"), ("hpack", "txconsul.http.http2_headers")})
+        self.assertEqual(found, {("hpack", "txconsul.http2.header_compression")})
 
     def test_foldersAreSmall(self) -> None:
         """A folder with more modules gets subpackages."""

@@ -14,17 +14,21 @@ from tests.fuzz.target import SEPARATOR, Target, choice_and_rest, in_pieces, wor
 from tests.http.connected import Application, Transport
 from tests.http.reading import READ, REFUSED, events, put
 from tests.yamux import framing
+from txconsul.agent.checks.http_connection import CheckConnection
 from txconsul.errors import BadRequest, TxconsulError
 from txconsul.grpc.channel import Channel
 from txconsul.grpc.client import SingleCall
 from txconsul.grpc.framing import frame_message
-from txconsul.grpc.http2 import PREFACE, encode_headers
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.grpc.server import GRPCServer
 from txconsul.http.http2_connection import HTTP2Connection
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
+from txconsul.http2.frames import PREFACE
+from txconsul.http2.header_compression import encode_headers
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.dialing import OutgoingTLS, TLSOptions
+from txconsul.net.http.client import HTTPRequestEncoder
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.yamux.connection import Multiplex
 from txconsul.yamux.stream import YamuxStream
@@ -167,6 +171,25 @@ def _http2_seeds() -> list[bytes]:
     return [long_status, b"\0" + asked, b"\2" + responded, b"\4" + responded, *raw]
 
 
+def _read_check(data: bytes) -> None:
+    """Send a response to an HTTP check, by HTTP/1 or as frames of HTTP/2."""
+    is_http2, data = choice_and_rest(data, 2)
+    encoder = HTTPRequestEncoder(None, TLSOptions(OutgoingTLS()), {}, {})  # type: ignore[arg-type]
+    protocol, transport = CheckConnection(encoder.prepare("https://a/", "POST", {}, b"ab"), 100), Transport()
+    transport.negotiatedProtocol = b"h2" if is_http2 else None  # type: ignore[attr-defined]
+    protocol.makeConnection(transport)
+    _receive(protocol, Clock(), _http2_frames(data) if is_http2 else data)
+    assert len(protocol.response.body) <= 100, "more of the body is kept than the limit"
+    assert protocol.error or protocol.response.is_complete, "the response has neither an end nor an error"
+
+
+def _check_seeds() -> list[bytes]:
+    chunked = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n"
+    redirect = b"HTTP/1.0 302 Found\nLocation: /a\nContent-Length: 200\n\n" + bytes(200)
+    frames = [b"\1\4\1" + Encoder().encode([(":status", "200"), ("location", "/a")]), b"\0\0\1ok", b"\0\1\1"]
+    return [b"\0" + chunked, b"\0" + redirect, b"\1" + SEPARATOR.join(frames), b"\1\3\0\1\0\0\0\15"]
+
+
 class _StreamEcho:
     """The receiver of a yamux stream, which sends back what it receives."""
 
@@ -237,9 +260,15 @@ TARGETS = {
     "http2": Target(
         _read_http2,
         _http2_seeds,
-        ("grpc/http2.py", "grpc/framing.py", "grpc/server.py", "grpc/channel.py", "grpc/client.py"),
+        ("http2/*.py", "grpc/framing.py", "grpc/server.py", "grpc/channel.py", "grpc/client.py"),
         words=tuple(encode_headers([(name, "0")]) for name in ("grpc-status", ":status", "grpc-timeout")),
     ),
-    "https": Target(_read_https, _https_seeds, ("http/http2_*.py", "grpc/http2.py")),
+    "https": Target(_read_https, _https_seeds, ("http/http2_*.py", "http2/*.py")),
+    "check": Target(
+        _read_check,
+        _check_seeds,
+        ("agent/checks/http_response.py", "agent/checks/http2_request.py", "http2/*.py"),
+        words=(b"\r\n", *words_of("HTTP/1.1 Content-Length: Transfer-Encoding: chunked Location:")),
+    ),
     "yamux": Target(_read_yamux, _yamux_seeds, ("yamux/*.py",), words=words_of("long end reset")),
 }

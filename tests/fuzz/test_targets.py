@@ -16,6 +16,7 @@ INNER_FUNCTIONS = {
     "http1": "http.body_reader.BodyReader.take",
     "http2": "grpc.framing.Incoming._next_message",
     "https": "http.http2_connection.request_head",
+    "check": "agent.checks.http_response.CheckResponse.add_body",
     "yamux": "yamux.session.YamuxSession.consumed",
     "rpc-messages": "rpc.raft.decoding._uint",
     "rpc-bodies": "rpc_api.bodies._typed_response",

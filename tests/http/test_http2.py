@@ -15,11 +15,11 @@ from twisted.internet.defer import Deferred
 
 from tests.http.connected import Case, Transport
 from txconsul.errors import PeerMisbehaved
-from txconsul.grpc import http2
-from txconsul.http import http2_connection
+from txconsul.http import http2_connection, http2_memory
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.http2_connection import HTTP2Connection
-from txconsul.http.http2_headers import HeaderDecoder
+from txconsul.http2.errors import ErrorCode
+from txconsul.http2.header_compression import HeaderDecoder, encode_headers
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.operator import entrances
 
@@ -131,7 +131,7 @@ class RequestTests(Case):
         for body in (b"a", b"abGET / HTTP/1.1\r\nHost: a\r\n\r\n"):
             number = client.ask("/", ("content-length", "2"), method="PUT", is_last=False)
             client.send(number, body)
-            self.assertEqual(client.resets[number], http2.PROTOCOL_ERROR)
+            self.assertEqual(client.resets[number], ErrorCode.PROTOCOL_ERROR)
         self.assertEqual(self.application.requests, [])
 
     def test_largeBodyIsRefused(self) -> None:
@@ -141,7 +141,7 @@ class RequestTests(Case):
         self.assertEqual((client.response(first)[0], client.resets, [*client.server.streams]), (413, {}, [second]))
         self.clock.advance(121)
         client.exchange()
-        self.assertEqual((client.response(second)[0], client.resets), (413, {second: http2.NO_ERROR}))
+        self.assertEqual((client.response(second)[0], client.resets), (413, {second: ErrorCode.NO_ERROR}))
 
     def test_slowSinkHoldsTheWindow(self) -> None:
         stored: Deferred[None] = Deferred()
@@ -153,6 +153,9 @@ class RequestTests(Case):
         for _ in range(64):
             client.send(number, bytes(1 << 14), is_last=False)
         self.assertEqual(client.h2.local_flow_control_window(number), 0)
+        other = client.ask("/", method="PUT", is_last=False)
+        client.send(other, b"a")
+        self.assertEqual(client.response(other), (200, b"/"))
         stored.callback(None)
         client.exchange()
         client.send(number, b"a")
@@ -168,9 +171,10 @@ class RequestTests(Case):
             ("content-length", "1"),
             (":path", "/other"),
         ]:
-            self.assertEqual(client.status(client.ask("/", field)), 400, field)
-        for method, path in [("GET", "/ HTTP/1.1"), ("GET /a", "/"), ("GET", "http://a/")]:
-            self.assertEqual(client.status(client.ask(path, method=method)), 400, path)
+            self.assertEqual(client.resets[client.ask("/", field)], ErrorCode.PROTOCOL_ERROR, field)
+        for method, path in [("GET /a", "/"), ("GET", "http://a/")]:
+            self.assertEqual(client.resets[client.ask(path, method=method)], ErrorCode.PROTOCOL_ERROR, path)
+        self.assertEqual(client.status(client.ask("/ HTTP/1.1")), 400)
         self.assertEqual(self.application.requests, [])
 
     def test_sizesOfHTTP1(self) -> None:
@@ -204,16 +208,28 @@ class ResponseTests(Case):
         client.server.pauseProducing()
         self.application.answer(b"/wait")
         second = client.ask("/b")
-        self.assertEqual((client.ended, len(self.application.requests), client.transport.paused), (set(), 1, True))
+        self.assertEqual((client.ended, len(self.application.requests), client.transport.paused), (set(), 2, False))
         client.server.resumeProducing()
         client.exchange()
         self.assertEqual((client.ended, client.transport.paused), ({first, second}, False))
+
+    def test_piledFrames(self) -> None:
+        """A client that sends pings and does not read their responses is not read either."""
+        self.patch(http2_connection, "PILED_BYTES_MAX", 100)
+        client = Client(self)
+        client.server.pauseProducing()
+        client.exchange(frame(6, 0, 0, bytes(8)) * 10)
+        number = client.ask("/")
+        self.assertEqual((client.transport.paused, self.application.requests), (True, []))
+        client.server.resumeProducing()
+        client.exchange()
+        self.assertEqual((client.transport.paused, client.ended), (False, {number}))
 
     def test_incompleteBodyIsReset(self) -> None:
         self.application.pieces = (b"%d" % (1 // number) for number in (1, 0))
         client = Client(self)
         number = client.ask("/stream")
-        self.assertEqual((client.resets, client.ended), ({number: http2.INTERNAL_ERROR}, set()))
+        self.assertEqual((client.resets, client.ended), ({number: ErrorCode.INTERNAL_ERROR}, set()))
         self.flushLoggedErrors(ZeroDivisionError)
 
     def test_unreadStreamIsReset(self) -> None:
@@ -235,7 +251,7 @@ class LimitTests(Case):
         first.h2.remote_settings.max_concurrent_streams = 9
         first.h2.remote_settings.acknowledge()
         numbers = [first.ask(f"/wait{number}") for number in range(3)]
-        self.assertEqual(first.resets, {numbers[2]: http2.REFUSED_STREAM})
+        self.assertEqual(first.resets, {numbers[2]: ErrorCode.REFUSED_STREAM})
         second.ask("/wait")
         self.assertEqual((second.status(second.ask("/")), other.status(other.ask("/"))), (429, 200))
         self.application.answer(b"/wait0")
@@ -243,38 +259,19 @@ class LimitTests(Case):
         self.assertEqual(second.status(second.ask("/")), 200)
 
     def test_memory(self) -> None:
-        self.patch(http2_connection, "HELD_BYTES_MAX", 5000)
-        self.patch(http2_connection, "ADDRESS_BYTES", 1)
-        self.patch(http2_connection, "PAUSED_RESPONSE_BYTES", 0)
-        first, second = Client(self, window=0), Client(self, window=0)
+        """Past the limit of its address, a new request gets 429."""
+        self.patch(http2_memory, "HELD_BYTES_MAX", 5000)
+        self.patch(http2_memory, "ADDRESS_BYTES", 1)
+        first, second = Client(self, window=0), Client(self)
         first.ask("/" + "a" * 1500)
-        number = second.ask("/" + "a" * 1500)
-        self.assertEqual((first.resets, second.resets), ({}, {number: http2.ENHANCE_YOUR_CALM}))
         second.ask("/wait", ("a", "b" * 1200))
         self.assertEqual(second.status(second.ask("/")), 429)
         first.server.connectionLost()
         self.assertEqual(second.status(second.ask("/")), 200)
 
-    def test_pausedResponsesCount(self) -> None:
-        self.patch(http2_connection, "HELD_BYTES_MAX", 3 * http2_connection.PAUSED_RESPONSE_BYTES)
-        self.application.pieces = bytes(500_000)
-        client = Client(self, window=0)
-        numbers = [client.ask("/stream") for _ in range(3)]
-        self.assertEqual(client.resets, {numbers[2]: http2.ENHANCE_YOUR_CALM})
-
-    def test_requestsWaitForUnreadResponses(self) -> None:
-        self.patch(http2_connection, "WAITING_RESPONSES_MAX", 2)
-        client = Client(self, window=0)
-        numbers = [client.ask("/") for _ in range(5)]
-        client.h2.reset_stream(numbers.pop())
-        self.assertEqual(len(self.application.requests), 2)
-        client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 100})
-        client.exchange()
-        self.assertEqual((client.ended, len(self.application.requests)), (set(numbers), 4))
-
     def test_floods(self) -> None:
         self.patch(http2_connection, "IDLE_FRAMES_MAX", 20)
-        fields = http2.encode_headers([(":method", "GET"), (":scheme", "https"), (":path", "/wait"), ("host", "a")])
+        fields = encode_headers([(":method", "GET"), (":scheme", "https"), (":path", "/wait"), ("host", "a")])
         for flood in [
             frame(6, 0, 0, bytes(8)) * 30,
             frame(4, 0, 0) * 30,
@@ -284,7 +281,7 @@ class LimitTests(Case):
             client = Client(self)
             client.server.dataReceived(flood)
             self.assertTrue(client.transport.disconnecting)
-            self.assertEqual(client.transport.taken()[-4:], http2.ENHANCE_YOUR_CALM.to_bytes(4))
+            self.assertEqual(client.transport.taken()[-4:], ErrorCode.ENHANCE_YOUR_CALM.to_bytes(4))
 
     def test_steadyPingsAreNoFlood(self) -> None:
         self.patch(http2_connection, "IDLE_FRAMES_MAX", 20)

@@ -14,6 +14,7 @@ from unittest import SkipTest
 
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, environment, until
+from txconsul.http2.frames import PREFACE
 
 REQUEST = b"GET /v1/kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\n"
 
@@ -111,8 +112,17 @@ class HTTPSTests(ProcessTestCase):
         """HTTP/2 is offered, except to a client with too many connections, which must be able to read its refusal."""
         self.serve({"http_max_conns_per_client": 1})
         first, second = self.choose(), self.choose()
+        first.sendall(PREFACE)
         self.assertEqual((first.selected_alpn_protocol(), first.recv(4)[3]), ("h2", 4))  # a frame with settings
         self.assertEqual((second.selected_alpn_protocol(), second.recv(12)), ("http/1.1", b"HTTP/1.1 429"))
+
+    def test_offerWithoutUse(self) -> None:
+        """A client that has offered HTTP/2 may speak HTTP/1, as HAProxy's probes do."""
+        self.serve()
+        probe = self.choose()
+        for part in (b"GE", b"T /v1/status/leader HTTP/1.0\r\n\r\n"):
+            probe.sendall(part)
+        self.assertEqual((probe.selected_alpn_protocol(), probe.recv(12)), ("h2", b"HTTP/1.1 200"))
 
     def test_withoutHTTP2(self) -> None:
         """A setting switches HTTP/2 off."""

@@ -11,7 +11,8 @@ from hpack import Encoder
 
 from tests.request_sizes.measuring import DNS, GRPC, RPC, Case
 from txconsul.codec.gomsgpack import pack
-from txconsul.grpc.http2 import FRAME_BYTES_MAX, PREFACE, encode_headers
+from txconsul.http2.frames import FRAME_BYTES_MAX, PREFACE
+from txconsul.http2.header_compression import encode_headers
 from txconsul.records.field_declarations import Kind, fields_of
 from txconsul.rpc import call
 from txconsul.rpc.frames import CALL, HEADER

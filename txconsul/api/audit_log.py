@@ -197,7 +197,7 @@ class AuditLog:
             self._log_event(operation, _COMPLETE, outcome)
             return response
         body = _Body(response.body, lambda: self._log_event(operation, _COMPLETE, outcome))
-        return HTTPResponse(response.status, response.head, body, response.length, response.close)
+        return HTTPResponse(response.status, response.head, body, response.length, response.close, response.source)
 
     def _log_event(self, operation: _Operation, stage: bytes, response: bytes = b"") -> None:
         timestamp, id = self._timestamp(), self._next_id()

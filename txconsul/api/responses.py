@@ -10,15 +10,17 @@ from html import escape
 from itertools import chain
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from txconsul.api.actions import API, RouteCall
 from txconsul.api.request_target import Misdirected, Redirected
 from txconsul.api.settings import HTTPSettings
 from txconsul.codec import json
-from txconsul.codec.json_pieces import PIECE_BYTES, pieces, weigh
+from txconsul.codec.json_pieces import PIECE_BYTES, pieces, weigh, weigh_whole
 from txconsul.door.method_registry import AgentResponse
 from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.errors import MethodNotAllowed, TxconsulError
-from txconsul.http.response import HTTPResponse
+from txconsul.http.response import BodySource, HTTPResponse
 from txconsul.http.streaming import slices
 from txconsul.language.duration import SECOND
 from txconsul.records.query import DEFAULT, QueryOptions
@@ -46,6 +48,8 @@ GZIP = b"Content-Encoding: gzip\r\n"
 #: The same for compressed bodies. A body that many clients read is compressed once.
 CACHED_GZIP_SHARE = 1 / 32
 CACHED_GZIP_BYTES_MAX = 1 << 17
+#: What a body in parts holds beside its value: the parts that are made in advance, and the state of zlib.
+_PARTS_BYTES, _GZIP_BYTES = 2 * PIECE_BYTES, 1 << 18
 #: zlib's code for gzip's header and trailer.
 _GZIP_WINDOW = 31
 
@@ -117,7 +121,15 @@ def consistency_mode(options: QueryOptions, result: ReadResponse[object]) -> str
 
 def json_value(settings: HTTPSettings, value: object, pretty: bool, head: bytes = b"") -> HTTPResponse:
     """A value as JSON. Long JSON is made while the client reads it."""
-    return HTTPResponse(200, settings.common_head + head + JSON, json_body(settings, value, pretty))
+    head, data = settings.common_head + head + JSON, json_body(settings, value, pretty)
+    return HTTPResponse(200, head, data) if isinstance(data, bytes) else _in_parts(head, data, value)
+
+
+def _in_parts(head: bytes, parts: Iterator[bytes], value: object) -> HTTPResponse:
+    """Return a response that keeps a value in memory until its last part is made."""
+    while type(value) in (tuple, list) and len(value) == 1:  # type: ignore[arg-type]  # only its item may be shared
+        (value,) = value  # type: ignore[misc]
+    return HTTPResponse(200, head, parts, source=BodySource(value, weigh_whole(value), _PARTS_BYTES))
 
 
 def json_body(settings: HTTPSettings, value: object, pretty: bool, is_short: bool = False) -> bytes | Iterator[bytes]:
@@ -158,14 +170,14 @@ def view_response(
     settings, pretty, view = api.settings, call.pretty, result.view
     if view is None or view.value is not result.value:
         value = result.value
-        return cached_json_response(api, call, (to_json, value), lambda: to_json(value), head)
+        return cached_json_response(api, call, (to_json, value), lambda: to_json(value), head, value)
     head = settings.common_head + head + JSON
     form = (to_json, pretty)
     data = view.derived.get(form) or view.rendering(form, partial(_converted_json, settings, *form, view.is_short))
     if call.accepts_gzip and (type(data) is not bytes or len(data) >= GZIP_BYTES_MIN):
         data = view.rendering((to_json, pretty, GZIP), partial(_compressed_json, data))
         head += GZIP
-    return HTTPResponse(200, head, data if type(data) is bytes else iter(data))
+    return HTTPResponse(200, head, data) if type(data) is bytes else _in_parts(head, iter(data), view.value)
 
 
 def _converted_json(
@@ -182,7 +194,7 @@ def _compressed_json(data: bytes | Iterable[bytes], value: object) -> bytes | It
 
 
 def cached_json_response(
-    api: API, call: RouteCall, source: object, make: Callable[[], object], head: bytes
+    api: API, call: RouteCall, source: object, make: Callable[[], object], head: bytes, rows: object = None
 ) -> HTTPResponse:
     """
     A value as JSON. Short JSON is reused until the data that it is made from changes.
@@ -190,12 +202,13 @@ def cached_json_response(
     @param source: all data that the value is made from. It is compared with that of the last request, so do not change
         it.
     @param make: makes the value.
+    @param rows: what a lazy value keeps in memory.
     """
     cached_source, data = call.cached_body
     if not data or cached_source != source:
-        encoded = json_body(api.settings, make(), call.pretty)
+        encoded = json_body(api.settings, value := make(), call.pretty)
         if not isinstance(encoded, bytes):
-            return HTTPResponse(200, api.settings.common_head + head + JSON, encoded)
+            return _in_parts(api.settings.common_head + head + JSON, encoded, rows or value)
         data = encoded
         cache_body(api, call, source, data)
     else:
@@ -293,16 +306,17 @@ class Compressor:
         body = response.body
         if b"Content-Encoding:" in response.head:
             return response
-        data: bytes | Iterator[bytes] | None
         if type(body) is not bytes:
             if JSON not in response.head:  # an archive, which is already compressed
                 return response
-            data = _compress(body)
-        elif len(body) < GZIP_BYTES_MIN:
+            source = response.source and replace(response.source, own_bytes=_PARTS_BYTES + _GZIP_BYTES)
+            return HTTPResponse(response.status, response.head + GZIP, _compress(body), source=source)
+        if len(body) < GZIP_BYTES_MIN:
             return response
-        elif len(body) > CACHED_GZIP_BYTES_MAX:
-            data = _compress(slices(body))
-        elif (data := self._cache.get(body)) is None:
+        if len(body) > CACHED_GZIP_BYTES_MAX:
+            source = BodySource(body, len(body), _GZIP_BYTES)
+            return HTTPResponse(response.status, response.head + GZIP, _compress(slices(body)), source=source)
+        if (data := self._cache.get(body)) is None:
             data = b"".join(_compress((body,)))
             self._cache.offer(body, data, len(body) + len(data))
         else:

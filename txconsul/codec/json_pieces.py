@@ -157,6 +157,15 @@ def weigh(value: object) -> int:
     return _weighers[type(value)](value)
 
 
+def weigh_whole(value: object) -> int:
+    """Estimate the size of a value as L{weigh} does, but that of a long list or map from some of its items."""
+    if not isinstance(value, (list, tuple, dict)) or len(value) <= _WEIGHED_AT_ONCE:
+        return weigh(value)
+    step = len(value) // _WEIGHED_AT_ONCE
+    some = [*islice(value.items(), _WEIGHED_AT_ONCE)] if isinstance(value, dict) else value[::step]
+    return sum(_ITEM_BYTES + weigh(item) for item in some) * len(value) // len(some)
+
+
 #: Estimates the values of one type.
 _Weigher = Callable[[Any], int]
 

@@ -16,11 +16,13 @@ from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 
 from txconsul.errors import CallLost, PeerMisbehaved, ServerUnreachable
-from txconsul.grpc import http2
 from txconsul.grpc.framing import CallFailed, Incoming, MessageReceiver, frame_message, status_and_message
-from txconsul.grpc.http2 import HTTP2Protocol, HTTP2Stream, encode_headers
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.grpc.pings import PingTimer
+from txconsul.http2.errors import ErrorCode, error_name
+from txconsul.http2.frames import DEFAULT_WINDOW, ENABLE_PUSH, NUMBER_MAX, HTTP2Stream
+from txconsul.http2.header_compression import encode_headers
+from txconsul.http2.text_protocol import HTTP2Protocol
 from txconsul.net.link_limits import QUIET_SECONDS
 
 #: The most received bytes that are not handled yet.
@@ -72,11 +74,11 @@ class ClientConnection(HTTP2Protocol[StreamingCall]):
     @ivar accepts_calls: false once the connection has ended, or will end after its present calls.
     """
 
-    def __init__(self, window: int = http2.DEFAULT_WINDOW) -> None:
+    def __init__(self, window: int = DEFAULT_WINDOW) -> None:
         super().__init__(is_client=True, window=window)
         self.accepts_calls = True
         self._next_number = 1
-        self.send_greeting({http2.ENABLE_PUSH: 0})
+        self.send_greeting({ENABLE_PUSH: 0})
 
     def call(
         self,
@@ -100,7 +102,7 @@ class ClientConnection(HTTP2Protocol[StreamingCall]):
             listener, partial(self._on_handled, call), partial(self._fail, call), partial(self._on_status, call)
         )
         self._next_number += 2
-        if self._next_number > http2.NUMBER_MAX:
+        if self._next_number > NUMBER_MAX:
             self.accepts_calls = False
         target = encode_headers([(":scheme", scheme), (":path", path), (":authority", authority)])
         self.send_headers(call, _METHOD + target + _GRPC_HEADERS + encode_headers(metadata))
@@ -111,7 +113,7 @@ class ClientConnection(HTTP2Protocol[StreamingCall]):
     def cancel(self, call: StreamingCall) -> None:
         """End a call, if it is not over."""
         if self._remove(call):
-            self.send_reset(call.number, http2.CANCEL)
+            self.send_reset(call.number, ErrorCode.CANCEL)
             self.flush()
 
     @abstractmethod
@@ -129,8 +131,8 @@ class ClientConnection(HTTP2Protocol[StreamingCall]):
 
     def on_going_away(self, code: int, last_number: int) -> None:
         self.accepts_calls = False
-        if code != http2.NO_ERROR or max(self.streams, default=0) > last_number:
-            self.abort(CallLost(f"connection terminated by GOAWAY with error code: {http2.error_name(code)}"))
+        if code != ErrorCode.NO_ERROR or max(self.streams, default=0) > last_number:
+            self.abort(CallLost(f"connection terminated by GOAWAY with error code: {error_name(code)}"))
 
     # ---- calls ----
 
@@ -141,8 +143,7 @@ class ClientConnection(HTTP2Protocol[StreamingCall]):
                 self.send_data(call, data, is_last=call.is_last and not call.unsent)
 
     def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
-        if number in self.streams:
-            self.streams[number].headers |= {name.encode(): value.encode() for name, value in headers.items()}
+        self.streams[number].headers |= {name.encode(): value.encode() for name, value in headers.items()}
 
     def on_data(self, stream: StreamingCall, data: bytes, size: int) -> None:
         stream.incoming.feed(data, size)
@@ -152,9 +153,7 @@ class ClientConnection(HTTP2Protocol[StreamingCall]):
 
     def on_reset(self, stream: StreamingCall, code: int) -> None:
         if self._remove(stream):
-            stream.listener.ended(
-                CallLost(f"stream terminated by RST_STREAM with error code: {http2.error_name(code)}")
-            )
+            stream.listener.ended(CallLost(f"stream terminated by RST_STREAM with error code: {error_name(code)}"))
 
     def _on_handled(self, call: StreamingCall, size: int) -> None:
         self.acknowledge(self.streams.get(call.number), size)

@@ -12,11 +12,11 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import CallLost
-from txconsul.grpc import http2
 from txconsul.grpc.channel import ClientConnection, StreamingCall
 from txconsul.grpc.framing import CallFailed, Conversation, frame_message
 from txconsul.grpc.pings import PingTimer
 from txconsul.grpc.server import REQUEST_BYTES_MAX, StatusCode
+from txconsul.http2.errors import ErrorCode
 from txconsul.net.dialing import as_go_error
 
 __all__ = ["CallFailed", "LastingCall", "SingleCall", "SinglePing", "UnaryConversation"]
@@ -59,7 +59,7 @@ class _SingleUse(ClientConnection):
 
     def _disconnect(self) -> None:
         if self.connected:
-            self.send_going_away(http2.NO_ERROR)
+            self.send_going_away(ErrorCode.NO_ERROR)
             self.write_frames()
             self.connected = False
             self.close()

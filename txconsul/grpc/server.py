@@ -32,10 +32,12 @@ from txconsul.errors import (
     Unavailable,
     UnknownMethod,
 )
-from txconsul.grpc import http2
 from txconsul.grpc.framing import PREFIX_BYTES, Conversation, Incoming, frame_message
-from txconsul.grpc.http2 import HTTP2Protocol, HTTP2Stream, encode_headers
 from txconsul.grpc.metrics import GRPCMetrics
+from txconsul.http2.errors import ErrorCode
+from txconsul.http2.frames import MAX_CONCURRENT_STREAMS, HTTP2Stream
+from txconsul.http2.header_compression import encode_headers
+from txconsul.http2.text_protocol import HTTP2Protocol
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.remote_address import format_address, host_of
@@ -198,7 +200,6 @@ class ServerCall(HTTP2Stream):
         "has_sent_headers",
         "headers",
         "incoming",
-        "is_whole",
         "metadata",
         "path",
         "request",
@@ -215,8 +216,6 @@ class ServerCall(HTTP2Stream):
         self.responses: ResponseSource | None = None
         #: Only for calls with streams in both directions.
         self.incoming: Incoming | None = None
-        #: The client has ended its stream.
-        self.is_whole = False
         #: The rest of a partly sent message.
         self.unsent = bytearray()
         self.has_sent_headers = False
@@ -269,7 +268,6 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
         self.warnings = server.warnings
         self._peer = peer
         self.host = host_of(peer)
-        self._last_number = 0
         #: The streams that may have more to send when the connection accepts it, in the order of their turns.
         self._blocked: dict[ServerCall, None] = {}
         self._is_congested = False
@@ -286,7 +284,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
         self._server.connections[self] = None
         self._server.metrics.connected()
         self.transport.registerProducer(self, True)
-        self.send_greeting({http2.MAX_CONCURRENT_STREAMS: STREAMS_MAX})
+        self.send_greeting({MAX_CONCURRENT_STREAMS: STREAMS_MAX})
         self.flush()
         self.setTimeout(self._server.keepalive.interval)
 
@@ -361,19 +359,16 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
 
     def on_going_away(self, code: int, last_number: int) -> None:
         self._is_going_away = True
-        if code != http2.NO_ERROR or not self.streams:
+        if code != ErrorCode.NO_ERROR or not self.streams:
             self.close()
 
     # ---- receiving ----
 
     def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
-        if not number % 2:
-            raise PeerMisbehaved(f"a client cannot open stream {number}")
-        if number <= self._last_number:  # trailers
+        if number in self.streams:  # trailers
             return
-        self._last_number = number
         if len(self.streams) >= STREAMS_MAX:
-            self.send_reset(number, http2.REFUSED_STREAM)
+            self.send_reset(number, ErrorCode.REFUSED_STREAM)
             return
         self._server.metrics.requested()
         stream = self.streams[number] = ServerCall(self, number, headers)
@@ -383,8 +378,6 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
             stream.end(StatusCode.UNIMPLEMENTED, f"unknown method {stream.path}")
 
     def on_data(self, stream: ServerCall, data: bytes, size: int) -> None:
-        if stream.is_whole:
-            raise PeerMisbehaved(f"stream {stream.number} has data after its end")
         if stream.incoming is not None and stream.ending is None:
             stream.incoming.feed(data, size)
             return
@@ -397,9 +390,6 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
                 stream.end(StatusCode.RESOURCE_EXHAUSTED, f"the request has more than {REQUEST_BYTES_MAX} bytes")
 
     def on_end(self, stream: ServerCall) -> None:
-        if stream.is_whole:
-            raise PeerMisbehaved(f"stream {stream.number} has two ends")
-        stream.is_whole = True
         if stream.incoming is not None:
             stream.incoming.end()
         elif stream.ending is None:
@@ -529,5 +519,5 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
             stream, (b"" if stream.has_sent_headers else _HEADERS) + encode_headers(trailers), is_last=True
         )
         if not stream.is_whole:
-            self.send_reset(stream.number, http2.NO_ERROR)
+            self.send_reset(stream.number, ErrorCode.NO_ERROR)
         self._remove_stream(stream)

@@ -12,7 +12,7 @@ A client receives an error response even while it is still sending.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
@@ -68,6 +68,16 @@ DONE = Failure(ConnectionDone())
 _log = Logger()
 
 
+class SharedStream(Protocol):
+    """A transport that shares its connection, and so its memory and its speed, with other requests."""
+
+    def respond(self, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+        """Call the application, and return its response when there is memory for it."""
+
+    def is_being_read(self) -> bool:
+        """Return whether the response has waited for other streams or made progress since the last call."""
+
+
 class _Slot(Struct, eq=False):
     """A request whose response cannot be sent yet: it is not ready, or an earlier one is not."""
 
@@ -84,7 +94,8 @@ class HTTPConnection:
 
     @ivar client: C{"ip:port"} or C{"unix"}.
     @ivar host: the client's address without port, for the connection limit; C{""} if it has none.
-    @ivar is_stream: the transport is a stream of HTTP/2, which marks the end of a body itself.
+    @ivar http2_stream: the transport, if it is a stream of HTTP/2, which marks the end of a body itself.
+    @ivar is_stream: whether it is one; this stays true after its end.
     @ivar paused: the transport's buffer is full.
     """
 
@@ -104,6 +115,7 @@ class HTTPConnection:
         "_yielded",
         "factory",
         "host",
+        "http2_stream",
         "is_stream",
         "paused",
         "transport",
@@ -113,6 +125,7 @@ class HTTPConnection:
         self.factory = factory
         self.host = host
         self.is_stream = False
+        self.http2_stream: SharedStream | None = None
         self.transport: IStreamTransport = None  # type: ignore[assignment]  # it is used only while connected
         self._reader = RequestReader(client, factory.rules)
         self._queue: list[_Slot] = []
@@ -204,7 +217,7 @@ class HTTPConnection:
         if self._timing is not None:
             self._timing.stop(self)
         stream, self._stream = self._stream, None
-        self.transport = None  # type: ignore[assignment]
+        self.transport = self.http2_stream = None  # type: ignore[assignment]
         self._reader.abandon()
         if stream is not None:
             stream.close()
@@ -236,12 +249,13 @@ class HTTPConnection:
         factory = self.factory
         out: list[bytes] = []
         left = TURN_REQUESTS_MAX
+        respond = factory.application if self.http2_stream is None else self.http2_stream.respond
         self._serving = True
         try:
             request = reader.receive(data) if data else reader.next()
             while request is not None:
                 try:
-                    response = factory.application(request)
+                    response = respond(request)
                 except Exception:  # any error: a failed request must not affect others
                     response = factory.failed(request, Failure())
                 if response.__class__ is HTTPResponse and not self._queue and self._stream is None:
@@ -392,6 +406,8 @@ class HTTPConnection:
             self.refuse_unreadable(RequestUnreadable(408))
         elif timing is factory.lingering:
             self.transport.loseConnection()
+        elif timing is factory.unread and self.http2_stream is not None and self.http2_stream.is_being_read():
+            self._set_deadline(timing)
         else:
             self.transport.abortConnection()
 

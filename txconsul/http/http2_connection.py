@@ -1,30 +1,36 @@
 """
 One connection of HTTP/2. Each stream is the transport of an C{HTTPConnection} that serves a single request.
 
-So requests have one parser, one set of limits and timeouts, and one way to be cancelled. This module adds the limits
-for what the streams of a client hold together, and shares the time of a turn among them.
+So requests have one parser, one set of limits and timeouts, and one way to be cancelled. This module shares the
+time of a turn and the link among the streams. A stream that is not read stops only itself.
 
 Source: RFC 9113.
 """
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from msgspec import Struct
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IPushProducer
 from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved
-from txconsul.grpc import http2
-from txconsul.grpc.http2 import HTTP2Frames, HTTP2Stream
 from txconsul.http.deadlines import Deadlines
-from txconsul.http.http2_headers import FIELDS_MAX, Fields, HeaderDecoder, request_head
+from txconsul.http.http2_headers import MalformedRequest, request_head
+from txconsul.http.http2_memory import LARGE_BYTES, ConnectionMemory
 from txconsul.http.http2_stream import RequestStream
 from txconsul.http.request import Request, RequestUnreadable
+from txconsul.http.response import BodySource
+from txconsul.http2.errors import ErrorCode, HTTP2Violation
+from txconsul.http2.frames import FRAME_BYTES_MAX, MAX_CONCURRENT_STREAMS, HTTP2Frames, HTTP2Stream
+from txconsul.http2.header_compression import FIELDS_MAX, Fields, HeaderDecoder, encode_headers
+from txconsul.net.stream import Stream
+from txconsul.net.tls.transport import TLSTransport
 from txconsul.steps import RESPONSE_SLICE_SECONDS, Steps
 
 if TYPE_CHECKING:
@@ -32,17 +38,15 @@ if TYPE_CHECKING:
 
 #: The open streams of one connection. For more, Go's client dials once for each waiting request.
 STREAMS_MAX = 10_000
-#: The bytes of requests and unsent responses that the streams of one connection hold.
-HELD_BYTES_MAX = 256 << 20
-#: The least that a long response counts while it waits for its client: its source may hold the next piece.
-PAUSED_RESPONSE_BYTES = 128 << 10
-#: While so many responses of a connection wait for their client, further requests without a body do not start.
-WAITING_RESPONSES_MAX = 128
-#: The streams and the bytes of an address, for each connection that it may have; at least those of one connection.
-ADDRESS_STREAMS, ADDRESS_BYTES = 100, HELD_BYTES_MAX // 200
+#: The streams of an address, for each connection that it may have; at least those of one connection.
+ADDRESS_STREAMS = 100
+#: While the transport is full, it still gets control frames and heads. After so many bytes, nothing more is read.
+PILED_BYTES_MAX = 1 << 18
+#: The unsent bytes that the kernel may take. Each new response waits behind them.
+KERNEL_BYTES_MAX = 1 << 16
 #: A request's body counts up to this size. A longer one is not in memory.
 COUNTED_BODY_BYTES_MAX = 8 << 20
-#: The bytes of bodies that a client may send before they are handled.
+#: The bytes of a body that a client may send before they are handled.
 WINDOW_BYTES = 1 << 20
 #: Frames that bring no work, such as resets and pings, and refused requests: in a row, and then in each second. Each
 #: complete response allows two more. A client may cancel all its streams at once, with a ping for each.
@@ -52,16 +56,12 @@ _WRITE_BYTES = 1 << 16
 #: The memory for a parsed header beside its text.
 _FIELD_BYTES = 100
 
-_TOO_MANY = http2.encode_headers([(":status", "429"), ("content-type", "text/plain; charset=utf-8")])
+#: The start of a request of HTTP/1, and what may still become one.
+_match_http1 = re.compile(rb"(?!PRI )[A-Z]+ [/*h]").match
+_match_method = re.compile(rb"[A-Z]{0,16} ?").fullmatch
+
+_TOO_MANY = encode_headers([(":status", "429"), ("content-type", "text/plain; charset=utf-8")])
 _TOO_MANY_TEXT = b"Your IP has too many or too large open requests: see limits.http_max_conns_per_client\n"
-
-
-class AddressUsage(Struct):
-    """The number of streams of one address, and the bytes that they hold."""
-
-    connections: int = 0
-    streams: int = 0
-    held: int = 0
 
 
 @implementer(IPushProducer)
@@ -70,6 +70,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
     The protocol of a connection whose client has chosen HTTP/2.
 
     @ivar host: the client's address without port; C{""} if it has none.
+    @ivar sent: the bytes of all bodies.
     """
 
     is_stream = False
@@ -85,38 +86,54 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         self._decoder = HeaderDecoder(limit)
         #: The block that is being decoded: its stream's number, whether it ends the request, its size, and the steps.
         self._decoding: tuple[int, bool, int, Steps[Fields | None]] | None = None
-        self._usage = AddressUsage()
-        self._held = self._held_headers = self._unwritten = self._last_number = 0
-        #: The streams that wait for the connection's window or the transport, and those that wait for their own window.
+        self.sent = self._held_headers = self._unwritten = self._piled = 0
+        #: The streams that wait for the connection's window or the transport: with a short response, and the others.
+        self._short: dict[RequestStream, None] = {}
         self._ready: dict[RequestStream, None] = {}
+        #: Those that wait for their own window.
         self._blocked: dict[RequestStream, None] = {}
-        #: The heads of the requests that have not started.
-        self._unstarted: dict[RequestStream, bytes] = {}
+        #: Those whose responses are made again when there is memory: small and large ones, with their sizes.
+        self._repeated: tuple[dict[RequestStream, tuple[int, Deferred[None]]], ...] = ({}, {})
         #: Closed streams whose handlers do not know it yet.
         self._ended: deque[RequestStream] = deque()
         self._idle_frames_left: float = IDLE_FRAMES_MAX
         self._counted_at = self._turn_ends = self._clock.seconds()
         self._timing: Deadlines[Any] | None = None
         self._is_paused = self._is_queued = self._is_postponing = self._is_working = False
-        self._is_stopping = self._is_over = self._is_lost = False
+        self._has_greeted = self._is_stopping = self._is_over = self._is_lost = False
         self._is_reading = True
 
     # ---- transport events ----
 
     def connectionMade(self) -> None:
         self._server.connected(self)
-        if self.host:
-            self._usage = self._server.http2_usage.setdefault(self.host, self._usage)
-        self._usage.connections += 1
+        self._memory = ConnectionMemory(self._server, self.host)
         self.transport.registerProducer(self, True)
-        self.send_greeting({http2.MAX_CONCURRENT_STREAMS: STREAMS_MAX})
-        self.write_frames()
         self._update_deadline()
 
     def dataReceived(self, data: bytes) -> None:
         if not self._is_over:
             self.unhandled += data
-            self._work()
+            if self._has_greeted or self._choose_version():
+                self._work()
+
+    def _choose_version(self) -> bool:
+        """Look at the first bytes, and return whether HTTP/2 has begun. HAProxy's probes offer it, and speak HTTP/1."""
+        transport: object = self.transport
+        if isinstance(transport, TLSTransport):
+            if _match_method(self.unhandled):
+                return False
+            if _match_http1(self.unhandled):
+                transport.unregisterProducer()
+                transport.replace_protocol(http1 := self._server.connect(self._server, self._client, self.host))
+                self.connectionLost()
+                http1.dataReceived(self.unhandled)
+                return False
+            if isinstance(transport.transport, Stream):
+                transport.transport.limit_kernel_buffer(KERNEL_BYTES_MAX)
+        self._has_greeted = True
+        self.send_greeting({MAX_CONCURRENT_STREAMS: STREAMS_MAX})
+        return True
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         if not self._is_lost:
@@ -127,13 +144,13 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
             self._work()
 
     def pauseProducing(self) -> None:
-        """The transport's buffer is full: stop reading and writing."""
+        """The transport's buffer is full: send no more bodies."""
         self._is_paused = True
         self.wait_for_turn()
 
     def resumeProducing(self) -> None:
         """The client has read the buffer."""
-        self._is_paused = False
+        self._is_paused, self._piled = False, 0
         if not self._is_over:
             self._update_deadline()
         self.wait_for_turn()
@@ -164,9 +181,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
             self._receive()
             self._start_slice()
             self._send_ready()
-            while self._can_start() and self._has_time():
-                stream = next(iter(self._unstarted))
-                stream.start(self._unstarted.pop(stream))
+            self._repeat_requests()
             self._start_slice()
             while self._ended and self._has_time():
                 self._release(self._ended.popleft())
@@ -174,13 +189,16 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
                 self._finish_turn()
         finally:
             self._is_working = False
-            has_frames = self._is_postponing or self._decoding is not None
-            if self._ended or (
-                not (self._is_over or self._is_paused) and (has_frames or self._can_send() or self._can_start())
-            ):
+            has_frames = (self._is_postponing or self._decoding is not None) and not self._is_piled
+            if self._ended or (not self._is_over and (has_frames or self._can_send() or self._next_repeated())):
                 self.wait_for_turn()
         if self._is_lost and not self._ended:
-            self._leave_address()
+            self._memory.close()
+
+    @property
+    def _is_piled(self) -> bool:
+        """Whether the client sends frames without reading their responses."""
+        return self._piled > PILED_BYTES_MAX
 
     def _start_slice(self) -> None:
         self._turn_ends = self._clock.seconds() + RESPONSE_SLICE_SECONDS
@@ -189,34 +207,34 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         return self._clock.seconds() < self._turn_ends
 
     def _receive(self) -> None:
-        if self._is_over:
+        if self._is_over or not self._has_greeted:
             return
-        if self._decoding is not None and not self._is_paused:
+        if self._decoding is not None and not self._is_piled:
             try:
                 self._decode()
             except PeerMisbehaved as error:
                 self.close_for(error)
-        self._is_postponing = self._is_paused or self._decoding is not None
+        self._is_postponing = self._is_piled or self._decoding is not None
         if self.unhandled and not (self._is_postponing or self._is_over):
             super().dataReceived(b"")
 
     def postpones_frames(self) -> bool:
-        self._is_postponing = self._is_paused or self._decoding is not None or not self._has_time()
+        self._is_postponing = self._is_piled or self._decoding is not None or not self._has_time()
         return self._is_postponing
 
     def _finish_turn(self) -> None:
         """Write the frames, and decide what the connection waits for."""
         size = self._decoding[2] if self._decoding is not None else self.unfinished_header_bytes or 0
-        self._count(size - self._held_headers)
+        self._memory.count(size - self._held_headers)
         self._held_headers = size
-        if size > http2.FRAME_BYTES_MAX and self._holds_too_much():
-            self.close_for(PeerMisbehaved("the client's requests hold too much memory"), http2.ENHANCE_YOUR_CALM)
+        if size > FRAME_BYTES_MAX and self._memory.is_exceeded:
+            self.close_for(HTTP2Violation("the client's requests hold too much memory", ErrorCode.ENHANCE_YOUR_CALM))
         elif self._is_stopping and not self.streams:
             self.close()
         else:
             self.write_frames()
             if not self._is_over:
-                self._set_reading(not (self._is_paused or self._is_postponing or self._decoding is not None))
+                self._set_reading(not (self._is_piled or self._is_postponing or self._decoding is not None))
                 self._update_deadline()
 
     def _set_reading(self, should_read: bool) -> None:
@@ -227,8 +245,6 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
     # ---- requests ----
 
     def on_header_block(self, number: int, encoded: bytes, is_last: bool) -> None:
-        if not number & 1:
-            raise PeerMisbehaved("a client's stream has an even number")
         self._decoding = number, is_last, len(encoded), self._decoder.decode(encoded)
         self._decode()
 
@@ -244,68 +260,68 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         self._decoding = None
         if self._timing is self._server.slow_heads:  # the next head has its whole time
             self._set_deadline(None)
-        if (stream := self.streams.get(number)) is not None:  # trailers, which are skipped
-            if is_last:
-                self.on_end(stream)
-            else:
-                self._refuse(stream, http2.PROTOCOL_ERROR)
-        elif number <= self._last_number:
-            self.on_idle_frame()
-        else:
-            self._last_number = number
+        if not self.accepts_headers(number):
+            return
+        if (stream := self.streams.get(number)) is None:
             self._start_request(number, fields, is_last)
+        elif is_last and not any(name.startswith(b":") for name, _ in fields or ()):  # trailers, which are skipped
+            self.receive_end(stream)
+        else:
+            self.fail_stream(stream, ErrorCode.PROTOCOL_ERROR)
 
     def _start_request(self, number: int, fields: Fields | None, is_last: bool) -> None:
         if self._is_stopping or len(self.streams) >= STREAMS_MAX:
-            self.send_reset(number, http2.REFUSED_STREAM)
+            self.send_reset(number, ErrorCode.REFUSED_STREAM)
             self.on_idle_frame()
             return
         limit = self._server.connections_per_client_max
-        if self._holds_too_much() or (limit > 0 and self._usage.streams >= max(limit * ADDRESS_STREAMS, STREAMS_MAX)):
+        if self._memory.is_exceeded or (
+            limit > 0 and self._memory.address.streams >= max(limit * ADDRESS_STREAMS, STREAMS_MAX)
+        ):
             self._respond_too_many(HTTP2Stream(number), is_last)
             return
         if self._timing is not None and self._timing is self._server.idle:
             self._set_deadline(None)
         handler = self._server.connect(self._server, self._client, self.host)
-        handler.is_stream = True
         stream = self.streams[number] = RequestStream(number, self, handler, is_last)
-        self._usage.streams += 1
+        handler.is_stream, handler.http2_stream = True, stream
+        self._memory.address.streams += 1
         handler.makeConnection(stream)  # type: ignore[arg-type]  # it has what the handler uses
         try:
             head, stream.left = request_head(fields, has_body=not is_last)
         except RequestUnreadable as error:
             handler.refuse_unreadable(error)
             self.on_idle_frame()
-            return
-        self._hold(stream, len(head) + _FIELD_BYTES * len(fields or ()))
-        if is_last and (self._unstarted or self._is_congested()):
-            self._unstarted[stream] = head
+        except MalformedRequest as error:
+            self._server.log.warn(
+                self.host, "Malformed request: client={client} error={error}", client=self._client, error=str(error)
+            )
+            self.fail_stream(stream, ErrorCode.PROTOCOL_ERROR)
         else:
+            self._hold(stream, len(head) + _FIELD_BYTES * len(fields or ()))
             stream.start(head)
-
-    def _is_congested(self) -> bool:
-        return self._is_paused or len(self._ready) + len(self._blocked) >= WAITING_RESPONSES_MAX
-
-    def _can_start(self) -> bool:
-        return bool(self._unstarted) and not self._is_congested()
 
     def _respond_too_many(self, stream: Any, is_last: bool) -> None:
         self._server.refusals.refused(self.host, self._server.connections_per_client_max)
         self.send_headers(stream, _TOO_MANY)
         self.send_data(stream, _TOO_MANY_TEXT if self.room(stream) >= len(_TOO_MANY_TEXT) else b"", is_last=True)
         if not is_last:
-            self.send_reset(stream.number, http2.NO_ERROR)
+            self.send_reset(stream.number, ErrorCode.NO_ERROR)
         self.on_idle_frame()
 
     def on_data(self, stream: RequestStream, data: bytes, size: int) -> None:
+        self.acknowledge(None, size)  # so a slow upload holds up no other
         stream.withheld += size
-        if stream.has_request or (stream.left is not None and len(data) > stream.left):
-            self._refuse(stream, http2.PROTOCOL_ERROR)
+        if stream.withheld + stream.unacknowledged > WINDOW_BYTES:
+            self.fail_stream(stream, ErrorCode.FLOW_CONTROL_ERROR)
+            return
+        if stream.left is not None and len(data) > stream.left:
+            self.fail_stream(stream, ErrorCode.PROTOCOL_ERROR)
             return
         counted = 0 if stream.has_response else min(len(data), COUNTED_BODY_BYTES_MAX - stream.counted_body)
         stream.counted_body += counted
         self._hold(stream, counted)
-        if counted and self._holds_too_much():
+        if counted and self._memory.is_exceeded:
             self._abort_for_memory(stream)
             return
         if stream.left is not None:
@@ -318,11 +334,9 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
             stream.resumeProducing()
 
     def on_end(self, stream: RequestStream) -> None:
-        if stream.has_request or (stream.left and not stream.has_head):
-            self._refuse(stream, http2.PROTOCOL_ERROR)
-            return
-        stream.has_request = True
-        if stream.is_lingering:
+        if stream.left and not stream.has_head:
+            self.fail_stream(stream, ErrorCode.PROTOCOL_ERROR)
+        elif stream.is_lingering:
             self._end(stream)
         elif stream.left is None:
             stream.handler.dataReceived(b"0\r\n\r\n")
@@ -343,89 +357,150 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         earned, self._counted_at = (now - self._counted_at) * IDLE_FRAMES_PER_SECOND, now
         self._idle_frames_left = min(self._idle_frames_left + earned, IDLE_FRAMES_MAX) - 1
         if self._idle_frames_left < 0 and not self._is_over:
-            self.close_for(PeerMisbehaved("too many resets, pings or refused requests"), http2.ENHANCE_YOUR_CALM)
+            self.close_for(HTTP2Violation("too many resets, pings or refused requests", ErrorCode.ENHANCE_YOUR_CALM))
 
     # ---- responses ----
 
-    def send_body(self, stream: RequestStream, data: bytes) -> None:
-        """Send what the windows and the transport allow. The stream keeps the rest, and its handler is paused."""
+    def send_body(self, stream: RequestStream, data: bytes | memoryview) -> None:
+        """Send a part of a response, unless other streams wait for their turns. The stream keeps the rest."""
         self.wait_for_turn()
-        data, at = stream.unsent + data, 0
-        while at < len(data) and not self._is_paused and (room := self.room(stream)) > 0:
-            part = data[at : at + room]
-            at += len(part)
-            self.send_data(stream, part)
-            self._unwritten += len(part)
-            if self._unwritten >= _WRITE_BYTES:
-                self.write_frames()
+        if data:
+            stream.unsent = b"".join((stream.unsent, data)) if stream.unsent else data
+            if type(data) is bytes:  # a view is part of the response's source
+                stream.counted_unsent += len(data)
+                self._hold(stream, len(data))
+        if not self._ready or stream.sent + len(stream.unsent) <= FRAME_BYTES_MAX:
+            while stream.unsent and not self._is_paused and self.room(stream) > 0:
+                self._send_frame_of(stream)
+        self._end_or_queue(stream)
+
+    def _send_frame_of(self, stream: RequestStream) -> None:
+        unsent, room = stream.unsent, self.room(stream)
+        part, stream.unsent = (
+            (unsent, b"") if len(unsent) <= room else ((view := memoryview(unsent))[:room], view[room:])
+        )
+        self.send_data(stream, part)
+        stream.sent += len(part)
+        self.sent += len(part)
+        self._unwritten += len(part)
+        if self._unwritten >= _WRITE_BYTES:
+            self.write_frames()
+
+    def _end_or_queue(self, stream: RequestStream) -> bool:
+        """End a stream whose response is sent, or let it wait for its turn. Return whether it can take more now."""
         if not stream.is_open:
-            return
-        stream.unsent = data[at:]
-        must_wait = stream.has_head and (self._is_paused or self.room(stream) <= 0)
-        size = max(len(stream.unsent), PAUSED_RESPONSE_BYTES if must_wait and not stream.has_response else 0)
-        if grown := size - stream.counted_response:
-            stream.counted_response = size
-            self._hold(stream, grown)
-        if grown > 0 and self._holds_too_much():
-            self._abort_for_memory(stream)
-        elif stream.has_response and not stream.unsent:
-            self.send_data(stream, b"", is_last=True)
-            self._idle_frames_left += 2
-            if stream.has_request:
-                self._end(stream)
-            else:  # the handler limits the time and the bytes
-                stream.is_lingering = True
-                self._ready.pop(stream, None)
-                self._blocked.pop(stream, None)
-                stream.resumeProducing()
-        elif must_wait:
-            if stream not in self._blocked:
-                self._ready[stream] = None
-            if not stream.has_response and not stream.handler.paused:
-                stream.handler.pauseProducing()
+            return False
+        if not stream.unsent and stream.counted_unsent:
+            self._hold(stream, -stream.counted_unsent)
+            stream.counted_unsent = 0
+        if stream.has_response and not stream.unsent:
+            self._end_response(stream)
+        elif stream.unsent or (stream.has_head and (self._is_paused or self.room(stream) <= 0)):
+            if self.window_of(stream) <= 0:
+                self._blocked[stream] = None
+            else:
+                self._queue(stream)
+            if not stream.handler.paused:
+                stream.note_progress()
+                if not stream.has_response:
+                    stream.handler.pauseProducing()
+        else:
+            return True
+        return False
+
+    def _queue(self, stream: RequestStream) -> None:
+        is_short = stream.sent + len(stream.unsent) <= FRAME_BYTES_MAX
+        (self._short if is_short else self._ready)[stream] = None
+
+    def _end_response(self, stream: RequestStream) -> None:
+        self.send_data(stream, b"", is_last=True)
+        self._idle_frames_left += 2
+        if stream.is_whole:
+            self._end(stream)
+        else:  # the handler limits the time and the bytes
+            stream.is_lingering = True
+            self._dequeue(stream)
+            stream.resumeProducing()
+
+    def _dequeue(self, stream: RequestStream) -> None:
+        for queue in (self._short, self._ready, self._blocked, *self._repeated):
+            if queue:
+                queue.pop(stream, None)
 
     def write_frames(self) -> None:
+        if self._is_paused:
+            self._piled += sum(map(len, self._frames))
         self._unwritten = 0
         super().write_frames()
 
+    def on_connection_window(self) -> None:
+        """Do nothing: the streams that wait for it are queued."""
+
     def on_window(self, stream: RequestStream | None) -> None:
-        if stream is None:
-            if self._blocked:
-                self._ready.update(self._blocked)
-                self._blocked.clear()
-        elif stream in self._blocked:
-            self._ready[stream] = self._blocked.pop(stream)
+        for one in [*self._blocked] if stream is None else [stream]:
+            if one in self._blocked:
+                del self._blocked[one]
+                self._queue(one)
 
     def _can_send(self) -> bool:
-        return bool(self._ready) and not self._is_paused and self.has_window
+        return bool(self._short or self._ready) and not self._is_paused and self.has_window
 
     def _send_ready(self) -> None:
-        """Continue the responses that have waited, the oldest first."""
+        """Let the streams take turns of one frame. Every second turn is for a short response, if there is one."""
         while self._can_send() and self._has_time():
-            stream = next(iter(self._ready))
-            del self._ready[stream]
-            if self.room(stream) <= 0:
-                self._blocked[stream] = None
-                continue
-            self.send_body(stream, b"")
-            if stream.is_open and stream not in self._ready and stream.handler.paused:
-                stream.handler.resumeProducing()
+            for queue in (self._short, self._ready):
+                if queue and self._can_send():
+                    del queue[stream := next(iter(queue))]
+                    if stream.unsent and self.room(stream) > 0:
+                        self._send_frame_of(stream)
+                    if self._end_or_queue(stream) and stream.handler.paused:
+                        stream.handler.resumeProducing()
 
     # ---- memory ----
 
+    def hold_response(self, stream: RequestStream, source: BodySource, *, may_wait: bool) -> Deferred[None] | None:
+        """
+        Count the source of a long response.
+
+        @param may_wait: whether the response can be made again.
+        @return: None; or if there is no room, a Deferred that fires when room is reserved for making it again.
+        """
+        reserved = 0 if stream.source is None else stream.source.own_bytes
+        self._set_source(stream, None)
+        size = self._memory.cost(source)
+        waiting = self._repeated[size > LARGE_BYTES]
+        if may_wait and size > reserved and ((waiting and not reserved) or not self._memory.has_room(size)):
+            waiting[stream] = size, (room := Deferred[None]())
+            self.wait_for_turn()
+            return room
+        self._set_source(stream, source)
+        return None
+
+    def _next_repeated(self) -> dict[RequestStream, tuple[int, Deferred[None]]] | None:
+        """Return the queue for whose first response there is room now."""
+        for waiting in self._repeated:
+            if waiting and self._memory.has_room(next(iter(waiting.values()))[0]):
+                return waiting
+        return None
+
+    def _repeat_requests(self) -> None:
+        while waiting := self._next_repeated():
+            size, room = waiting.pop(stream := next(iter(waiting)))
+            self._set_source(stream, BodySource(None, 0, size))
+            room.callback(None)
+            if not self._has_time():
+                return
+
+    def _set_source(self, stream: RequestStream, source: BodySource | None) -> None:
+        if stream.source is not None:
+            self._memory.remove(stream.source)
+        stream.source = source
+        if source is not None:
+            self._memory.add(source)
+
     def _hold(self, stream: RequestStream, size: int) -> None:
         stream.held += size
-        self._count(size)
-
-    def _count(self, size: int) -> None:
-        self._held += size
-        self._usage.held += size
-
-    def _holds_too_much(self) -> bool:
-        limit = self._server.connections_per_client_max
-        return self._held > HELD_BYTES_MAX or (
-            limit > 0 and self._usage.held > max(limit * ADDRESS_BYTES, HELD_BYTES_MAX)
-        )
+        self._memory.count(size)
 
     def _abort_for_memory(self, stream: RequestStream) -> None:
         self._server.log.warn(
@@ -433,17 +508,11 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
             "Request aborted: the client's streams hold too much: client={client}",
             client=self._client,
         )
-        if self._ended:  # thousands of responses may come in one turn, and each holds memory until its release
-            self._release(self._ended.popleft())
-        self.reset(stream, http2.ENHANCE_YOUR_CALM)
+        self.reset(stream, ErrorCode.ENHANCE_YOUR_CALM)
 
     # ---- closing ----
 
-    def _refuse(self, stream: RequestStream, code: int) -> None:
-        self.reset(stream, code)
-        self.on_idle_frame()
-
-    def reset(self, stream: RequestStream, code: int) -> None:
+    def reset(self, stream: RequestStream, code: ErrorCode) -> None:
         """Close a stream before its end."""
         if stream.is_open:
             self.send_reset(stream.number, code)
@@ -453,32 +522,24 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         """Close a stream. Its handler learns that later, as from any transport, since it may be the caller."""
         stream.is_open, stream.unsent = False, b""
         del self.streams[stream.number]
-        self._ready.pop(stream, None)
-        self._blocked.pop(stream, None)
-        self._unstarted.pop(stream, None)
+        self._dequeue(stream)
         self._hold(stream, -stream.held)
-        if stream.withheld and not self._is_over:
-            self.acknowledge(None, stream.withheld)
+        if stream.source is not None:
+            self._set_source(stream, None)
         self._ended.append(stream)
         self.wait_for_turn()
 
     def _release(self, stream: RequestStream) -> None:
-        self._usage.streams -= 1
+        self._memory.address.streams -= 1
         stream.handler.connectionLost()
 
     def _end_all(self) -> None:
         self._is_over = True
         self._decoding = None
-        self._count(-self._held_headers)
+        self._memory.count(-self._held_headers)
         self._held_headers = 0
         for stream in [*self.streams.values()]:
             self._end(stream)
-
-    def _leave_address(self) -> None:
-        usage, self._usage = self._usage, AddressUsage()
-        usage.connections -= 1
-        if not usage.connections:
-            self._server.http2_usage.pop(self.host, None)
 
     def close(self) -> None:
         if self._is_over:
@@ -493,7 +554,8 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         """Accept no more requests, and close after the running ones."""
         if not self._is_stopping and not self._is_over:
             self._is_stopping = True
-            self.send_going_away(http2.NO_ERROR, self._last_number)
+            if self._has_greeted:
+                self.send_going_away(ErrorCode.NO_ERROR)
             self._work()
 
     def abort(self) -> None:
@@ -523,7 +585,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         elif self.streams or self._decoding is not None:
             self._set_deadline(None)
         else:
-            self._set_deadline(server.idle if self._last_number else server.handshaking)
+            self._set_deadline(server.idle if self.last_number else server.handshaking)
 
     def _set_deadline(self, deadlines: Deadlines[Any] | None) -> None:
         """Start one of the factory's timeouts unless it runs already, and stop the previous one."""

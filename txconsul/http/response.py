@@ -13,6 +13,19 @@ from txconsul.http.request import RequestUnreadable
 _PLAIN = b"Content-Type: text/plain; charset=utf-8\r\n"
 
 
+class BodySource(Struct, frozen=True):
+    """
+    What stays in memory until a body is sent.
+
+    @ivar value: what the body is made from. Other responses may share it. It takes about C{value_bytes}.
+    @ivar own_bytes: what this response holds beside it.
+    """
+
+    value: object
+    value_bytes: int
+    own_bytes: int = 0
+
+
 class HTTPResponse(Struct):
     """
     One response.
@@ -26,6 +39,7 @@ class HTTPResponse(Struct):
         bytes, the connection is aborted, so that the client notices.
     @ivar length: the total bytes of an iterator, if known; else the body is chunked.
     @ivar close: close the connection after this response.
+    @ivar source: of an iterator whose parts are made from a value in memory.
     """
 
     status: int
@@ -33,6 +47,7 @@ class HTTPResponse(Struct):
     body: bytes | Iterator[Any] = b""
     length: int | None = None
     close: bool = False
+    source: BodySource | None = None
 
 
 def reason_phrase(status: int) -> str:

@@ -33,7 +33,8 @@ from txconsul.sized_cache import Budget
 from txconsul.steps import SLICE_SECONDS
 
 if TYPE_CHECKING:
-    from txconsul.http.http2_connection import AddressUsage, HTTP2Connection
+    from txconsul.http.http2_connection import HTTP2Connection
+    from txconsul.http.http2_memory import StreamUsage
 
     _Connection = HTTPConnection | HTTP2Connection
 
@@ -163,7 +164,7 @@ class HTTPFactory:
         self.rules = Rules(header_bytes_max, take_body, budget)
         self.connections_per_client_max = connections_per_client_max
         self.connections: dict[_Connection, None] = {}
-        self.http2_usage: dict[str, AddressUsage] = {}
+        self.http2_usage: dict[str, StreamUsage] = {}
         self.prefixes: dict[int, bytes] = {}
         self._now_utc = now_utc
         self._date = b""

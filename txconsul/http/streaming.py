@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 #: memory once, no matter how many clients read it.
 WHOLE_BODY_BYTES_MAX = 1 << 18
 #: The same with HTTP/2, where one client has thousands of responses.
-WHOLE_STREAM_BODY_BYTES_MAX = 1 << 16
+WHOLE_STREAM_BODY_BYTES_MAX = 1 << 12
 #: Bytes of a stream that are written in one turn.
 TURN_STREAM_BYTES_MAX = 1 << 19
 #: The least that a part counts: with compression, a short part may have taken much work.
@@ -28,11 +28,13 @@ PIECE_BYTES_MIN = 1 << 15
 #: The size of the slices of a long body.
 SLICE_BYTES = 1 << 17
 
+B = TypeVar("B", bytes, memoryview)
+
 _log = Logger()
 
 
-def slices(body: bytes) -> Iterator[bytes]:
-    """Yield a long body in slices."""
+def slices(body: B) -> Iterator[B]:
+    """Yield a long body in slices. Those of a view are no copies."""
     for at in range(0, len(body), SLICE_BYTES):
         yield body[at : at + SLICE_BYTES]
 
@@ -50,7 +52,9 @@ class Streaming:
         """@param may_chunk: whether the client supports chunked bodies."""
         body = response.body
         self._connection = connection
-        self._pieces: Iterator[bytes | Deferred[bytes]] = slices(body) if isinstance(body, bytes) else body
+        self._pieces: Iterator[Any] = (
+            body if not isinstance(body, bytes) else slices(memoryview(body) if connection.is_stream else body)
+        )
         self._left: int | None = len(body) if isinstance(body, bytes) else response.length
         self._chunked = self._left is None and may_chunk
         self._awaited: Deferred[bytes] | None = None

@@ -29,7 +29,7 @@ from zope.interface import implementer
 from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.poller import IBufferedDescriptor, Poller
-from txconsul.system.sockets import acknowledge_now
+from txconsul.system.sockets import acknowledge_now, limit_unsent_bytes
 
 #: Bytes that are read from one connection in one turn.
 READ_BYTES_MAX = 1 << 16
@@ -390,6 +390,10 @@ class Stream:
         holds that back until then, which would take 40 ms.
         """
         acknowledge_now(self._socket)
+
+    def limit_kernel_buffer(self, size: int) -> None:
+        """Let the kernel take only so many bytes that it cannot send yet. Later ones can then still change places."""
+        limit_unsent_bytes(self._socket, size)
 
     def getTcpNoDelay(self) -> bool:
         return bool(self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.errors import PeerMisbehaved, RemoteError
 from txconsul.rpc import frames
+from txconsul.rpc.arriving_replies import ArrivingReplies
 from txconsul.rpc.frames import CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
 from txconsul.rpc.link import Link, LinkKey, LinkPool, PendingCall, lost_error
 from txconsul.rpc.server_port_protocols import FirstByte
@@ -34,6 +36,7 @@ class FrameLink(Link):
         self._calls: dict[int, PendingCall] = {}
         #: What was received of long replies.
         self._pieces: dict[int, bytearray] = {}
+        self._arriving = ArrivingReplies()
         self._bytes_since_ping = 0
 
     def connect(self) -> None:
@@ -67,6 +70,7 @@ class FrameLink(Link):
         if self._calls.pop(pending_call.sequence, None) is not None:
             self._pieces.pop(pending_call.sequence, None)
             self._connection.send(frames.CANCEL, pending_call.sequence)
+            self._arriving.remove(pending_call)
             self._on_call_ended()
         return True
 
@@ -76,7 +80,8 @@ class FrameLink(Link):
             pending_call = self._calls.pop(number, None)
             if pending_call is None:
                 return
-            earlier = self._pieces.pop(number, None)
+            if (earlier := self._pieces.pop(number, None)) is not None:
+                self._arriving.remove(pending_call)
             self._on_call_ended()
             if kind == REPLY:
                 pending_call.end(payload if earlier is None else _complete_body(earlier, payload))
@@ -97,7 +102,6 @@ class FrameLink(Link):
         pending_call = self._calls.get(number)
         if pending_call is None:
             return
-        pending_call.is_arriving = True
         body = self._pieces.setdefault(number, bytearray())
         confirmed_steps = len(body) // WINDOW_STEP
         body += piece
@@ -106,12 +110,17 @@ class FrameLink(Link):
             self.abandon(pending_call)
             pending_call.fail(PeerMisbehaved(f"{self.peer.address} sent a response of more than {limit} bytes"))
             return
-        for _ in range(confirmed_steps, len(body) // WINDOW_STEP):
+        steps = len(body) // WINDOW_STEP - confirmed_steps
+        self._arriving.add(pending_call, len(piece), partial(self._confirm, number, steps) if steps else None)
+
+    def _confirm(self, number: int, steps: int) -> None:
+        for _ in range(steps):
             self._connection.send(frames.MORE, number)
 
     def _on_closed(self, why: str) -> None:
         calls, self._calls = self._calls, {}
         self._pieces.clear()
+        self._arriving.clear()
         self.active = 0
         super()._on_closed(why)
         TimeSlicer(self._pool.clock).run(_fail_in_steps(calls.values(), why or "session closed"))

@@ -66,15 +66,16 @@ class PendingCall:
     @ivar holder: is notified when the call is cancelled or times out.
     @ivar sequence: its number on the wire.
     @ivar is_arriving: a part of its response has arrived since its last timeout.
+    @ivar is_postponed: the rest of its response waits for other responses, which have timeouts of their own.
     """
 
-    __slots__ = ("body", "holder", "is_arriving", "method", "over", "response", "sequence")
+    __slots__ = ("body", "holder", "is_arriving", "is_postponed", "method", "over", "response", "sequence")
 
     def __init__(self, method: str, body: bytes, sequence: int) -> None:
         self.method = method
         self.body = body
         self.sequence = sequence
-        self.over = self.is_arriving = False
+        self.over = self.is_arriving = self.is_postponed = False
         self.holder: CallHolder | None = None
         self.response: Deferred[bytes] = Deferred(self._on_cancelled)
 
@@ -96,7 +97,7 @@ class PendingCall:
             response.errback(Failure(CallStalled(self.response)))
 
     def on_timeout(self) -> float | None:
-        if self.is_arriving:
+        if self.is_arriving or self.is_postponed:
             self.is_arriving = False
             return PROGRESS_SECONDS
         sent = self._give_up()

@@ -7,10 +7,12 @@ Source: docs/internals/wire/rpc.md, section 2 and 4.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, PeerMisbehaved, RemoteError, TxconsulError
 from txconsul.rpc import call
+from txconsul.rpc.arriving_replies import ArrivingReplies
 from txconsul.rpc.link import Link, LinkKey, LinkPool, PendingCall, lost_error
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.yamux.connection import Multiplex
@@ -28,6 +30,7 @@ class StreamLink(Link):
         )
         #: Idle streams, the most recently used at the end.
         self._idle: list[_CallStream] = []
+        self.arriving = ArrivingReplies()
 
     def connect(self) -> None:
         self._dial(FirstByte.MULTIPLEX, self._multiplex).addCallback(lambda _: self._on_ready())
@@ -83,13 +86,14 @@ class StreamLink(Link):
 class _CallStream:
     """A stream and its current call."""
 
-    __slots__ = ("_call", "_link", "_multiplex", "_reader", "_stream")
+    __slots__ = ("_call", "_has_parts", "_link", "_multiplex", "_reader", "_stream")
 
     def __init__(self, link: StreamLink, multiplex: Multiplex, reply_bytes_max: int) -> None:
         self._link = link
         self._multiplex = multiplex
         self._reader = call.ReplyReader(reply_bytes_max)
         self._call: PendingCall | None = None
+        self._has_parts = False
         self._stream: YamuxStream = multiplex.open(self)
 
     @property
@@ -115,6 +119,7 @@ class _CallStream:
         """
         self._call = None
         self._multiplex.reset(self._stream)
+        self._link.arriving.remove(pending_call)
         self._link.release(self, False)
         return True
 
@@ -127,18 +132,24 @@ class _CallStream:
         except BadMessage as error:
             self._on_protocol_error(str(error))
             return
-        self._multiplex.consumed(self._stream, len(data))
         if reply is None:
             if self._call is None:
                 self._on_protocol_error("a response without a request")
             else:
-                self._call.is_arriving = True
+                self._has_parts = True
+                self._link.arriving.add(
+                    self._call, len(data), partial(self._multiplex.consumed, self._stream, len(data))
+                )
             return
+        self._multiplex.consumed(self._stream, len(data))
         pending_call, self._call = self._call, None
         if pending_call is None or reply.sequence != pending_call.sequence or self._reader.within:
             self._call = pending_call
             self._on_protocol_error("a response without a request")
             return
+        if self._has_parts:
+            self._has_parts = False
+            self._link.arriving.remove(pending_call)
         if reply.error:
             # Some servers close the stream after an error, so it is not reused.
             self.end()
@@ -167,5 +178,6 @@ class _CallStream:
         if pending_call is None:
             self._link.remove_idle(self)
             return
+        self._link.arriving.remove(pending_call)
         self._link.release(self, False)
         pending_call.fail(error)

@@ -50,6 +50,13 @@ def acknowledge_now(connected: socket.socket) -> None:
             connected.setsockopt(socket.IPPROTO_TCP, _TCP_QUICKACK, 1)
 
 
+def limit_unsent_bytes(connected: socket.socket, size: int) -> None:
+    """Limit the bytes in the send buffer that are not on their way yet, if the system can."""
+    if (option := getattr(socket, "TCP_NOTSENT_LOWAT", None)) is not None:
+        with suppress(OSError):  # it is a unix socket, or closed
+            connected.setsockopt(socket.IPPROTO_TCP, option, size)
+
+
 def may_be_listening(stream_socket: socket.socket) -> bool:
     """Return False if a socket does not listen. macOS does not say whether it does."""
     try:

@@ -16,9 +16,30 @@ from tests.agent.checks.verdicts import Sending
 from tests.net.tls.issued import CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
 from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.ports import TCPCheck, UDPCheck
+from txconsul.http2.errors import ErrorCode
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable, identity
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
+
+
+class RequiringHTTP1(Serving):
+    """Resets each request of HTTP/2, and responds to one of HTTP/1."""
+
+    def connectionMade(self) -> None:
+        self.is_new = True
+
+    def dataReceived(self, data: bytes) -> None:
+        assert self.transport is not None
+        if data.startswith(b"GET"):
+            self.transport.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            return
+        if self.is_new:
+            self.is_new = False
+            super().connectionMade()
+        super().dataReceived(data)
+
+    def answer(self, stream: int) -> None:
+        self.connection.reset_stream(stream, ErrorCode.HTTP_1_1_REQUIRED)
 
 
 class Shut(Protocol):
@@ -146,6 +167,13 @@ class PageTests(PeerCase):
         self.assertEqual(result.output, f"HTTP PUT {url}: 200 OK Output: ok")
         sent = [Serving.asked[0][name] for name in (b":method", b":authority", b":path", b"x-a")]
         self.assertEqual(sent, [b"PUT", b"web", b"/p?q", b"1"])
+
+    async def test_http1Required(self) -> None:
+        """A request is repeated by HTTP/1.1 if the server asks for that."""
+        address = await self.listen(Factory.forProtocol(RequiringHTTP1), tls=True, protocols=(b"h2", b"http/1.1"))
+        result = await HTTPCheck(self.network, f"https://{address}/", tls=secure()).run()
+        await self.settled()
+        self.assertEqual(result.status, PASSING, result.output)
 
 
 class Reading(Serving):

@@ -17,7 +17,7 @@ from txconsul.agent.checks.grpc import GRPCCheck, serving_status
 from txconsul.agent.checks.ports import H2PingCheck
 from txconsul.errors import CallLost
 from txconsul.grpc.client import SinglePing
-from txconsul.grpc.http2 import ALPN
+from txconsul.http2.frames import ALPN
 from txconsul.net.tls.certificates import ANONYMOUS
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 

@@ -10,9 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.grpc_services.messages import AUTH_METHOD, BINDING_RULE, Method
 from txconsul.grpc.channel import Channel, StreamingCall
 from txconsul.grpc.framing import CallFailed
-from txconsul.grpc.http2 import encode_headers
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.grpc.server import StatusCode
+from txconsul.http2.header_compression import encode_headers
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import DialTarget, TLSOptions, dial
 from txconsul.rpc.server_port_protocols import FirstByte

@@ -177,7 +177,7 @@ def _make_script(options: CheckOptions) -> ICheck:
 
 def _make_grpc(options: CheckOptions) -> ICheck:
     from txconsul.agent.checks.grpc import GRPCCheck  # most agents need neither HTTP/2 nor protobuf
-    from txconsul.grpc.http2 import ALPN
+    from txconsul.http2.frames import ALPN
 
     definition = options.definition
     return GRPCCheck(
@@ -189,7 +189,7 @@ def _make_grpc(options: CheckOptions) -> ICheck:
 
 
 def _make_h2ping(options: CheckOptions) -> ICheck:
-    from txconsul.grpc.http2 import ALPN
+    from txconsul.http2.frames import ALPN
 
     definition = options.definition
     tls = options.tls(ALPN) if definition.h2_ping_use_tls else None

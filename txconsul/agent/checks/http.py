@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.agent.checks.http_connection import PROTOCOLS, CheckConnection
+from txconsul.agent.checks.http_connection import ONLY_HTTP1, PROTOCOLS, CheckConnection
 from txconsul.agent.checks.http_response import CheckResponse, usual_reason
 from txconsul.agent.checks.redirects import NotFollowed, is_other_port, origin, redirect_target
 from txconsul.errors import PeerMisbehaved, drop_frames
@@ -108,6 +108,9 @@ class HTTPCheck:
             try:
                 if connection.is_open and not response.status:
                     await connection.progress()
+                if not response.status and response.needs_http1 and (tls := request.target.tls) is not None:
+                    request = request._replace(target=request.target._replace(tls=tls._replace(protocols=ONLY_HTTP1)))
+                    continue
                 if not response.status:
                     hidden = f"redirected to port {origin(request.url)[2]}, which sent no valid response"
                     raise PeerMisbehaved(hidden if is_hidden else connection.error)

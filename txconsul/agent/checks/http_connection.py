@@ -16,8 +16,9 @@ from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.transport import TLSTransport
 
 _HTTP2 = b"h2"
+ONLY_HTTP1 = (b"http/1.1",)
 #: For ALPN. The server chooses.
-PROTOCOLS = (b"http/1.1", _HTTP2)
+PROTOCOLS = (*ONLY_HTTP1, _HTTP2)
 
 
 class CheckConnection(Protocol):

@@ -47,6 +47,7 @@ class CheckResponse:
     @ivar status: 0 until the headers are complete.
     @ivar body: its last bytes.
     @ivar is_complete: whether nothing more is to be read.
+    @ivar needs_http1: the server has refused HTTP/2 for this request.
     """
 
     def __init__(self, body_size_max: int) -> None:
@@ -54,7 +55,7 @@ class CheckResponse:
         self.reason = ""
         self.location = b""
         self.body = bytearray()
-        self.is_complete = False
+        self.is_complete = self.needs_http1 = False
         self._body_size_max = body_size_max
         self._body_size = 0
 

@@ -27,10 +27,10 @@ from txconsul.door.method_registry import call_method
 from txconsul.endpoints.peering import exchange_secret
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.client import SingleCall
-from txconsul.grpc.http2 import ALPN
 from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
 from txconsul.grpc.server import GRPCServer, Keepalive, ServerCall
 from txconsul.grpc.unary import UnaryResponse
+from txconsul.http2.frames import ALPN
 from txconsul.interfaces import ICaller, INetwork
 from txconsul.language.host_port import split_address
 from txconsul.leader.peering.connections import STREAM, Peers

@@ -1,25 +1,22 @@
 """
-The frames and the flow control of HTTP/2, for gRPC and the HTTP API: no push, and no priorities.
+The frames, the states of streams and the flow control of HTTP/2: no push, and no priorities.
 
-A server holds tens of thousands of streams, and sends one message to thousands of them. The h2 library needs too much
-time for each frame, and too much memory for each stream.
+The h2 library is too slow for this; see docs/internals/design.md. A client is lenient about the states of streams,
+since it gains nothing by refusing its server.
 
-Source: RFC 9113; RFC 7541 for the headers, which the hpack library decodes.
+Source: RFC 9113.
 """
 
 from __future__ import annotations
 
-import re
-import struct
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping
 from struct import Struct
 from typing import Generic, TypeVar
 
-from hpack import Decoder, HPACKError
 from twisted.internet.protocol import Protocol
 
 from txconsul.errors import PeerMisbehaved
+from txconsul.http2.errors import ErrorCode, HTTP2Violation
 from txconsul.net.interfaces import IStreamTransport
 
 #: The name of HTTP/2 within TLS.
@@ -28,65 +25,41 @@ ALPN = b"h2"
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 #: The longest payload of a frame, in both directions. Every implementation must accept it.
 FRAME_BYTES_MAX = 1 << 14
-#: The most bytes of the headers of one response, which may have a long error.
-HEADER_BYTES_MAX = 64 << 10
-#: The same for a request, as in gRPC's own servers. Each byte takes a microsecond to decode.
-REQUEST_HEADER_BYTES_MAX = 16 << 10
 #: The size of each window until the receiver changes it.
 DEFAULT_WINDOW = 65_535
 #: The highest value of a window, and of a stream's number.
 NUMBER_MAX = (1 << 31) - 1
 
-#: Error codes.
-NO_ERROR, PROTOCOL_ERROR, INTERNAL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM = 0, 1, 2, 7, 8, 11
-_ERROR_NAMES = (
-    *("NO_ERROR", "PROTOCOL_ERROR", "INTERNAL_ERROR", "FLOW_CONTROL_ERROR", "SETTINGS_TIMEOUT", "STREAM_CLOSED"),
-    *("FRAME_SIZE_ERROR", "REFUSED_STREAM", "CANCEL", "COMPRESSION_ERROR", "CONNECT_ERROR", "ENHANCE_YOUR_CALM"),
-    *("INADEQUATE_SECURITY", "HTTP_1_1_REQUIRED"),
-)
 #: Settings.
-ENABLE_PUSH, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 2, 3, 4, 6
+ENABLE_PUSH, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_FRAME_SIZE, MAX_HEADER_LIST_SIZE = range(2, 7)
+#: A server remembers so many streams that it has reset, and ignores the frames that were on their way to them.
+REMEMBERED_RESETS_MAX = 256
 
 #: Types of frames, and their flags.
-_DATA, _HEADERS = 0, 1
-_RST_STREAM, _SETTINGS, _PUSH_PROMISE, _PING, _GOAWAY, _WINDOW_UPDATE, _CONTINUATION = range(3, 10)
+_DATA, _HEADERS, _PRIORITY, _RST_STREAM, _SETTINGS = range(5)
+_PUSH_PROMISE, _PING, _GOAWAY, _WINDOW_UPDATE, _CONTINUATION = range(5, 10)
 _USEFUL = frozenset({_DATA, _HEADERS, _CONTINUATION, _WINDOW_UPDATE})
 _END_STREAM = _ACK = 1
 _END_HEADERS, _PADDED, _HAS_PRIORITY = 4, 8, 32
 _PRIORITY_BYTES = 5
+#: The frames that need a stream, those that must have none, and those whose payload has a fixed length.
+_OF_STREAM = frozenset({_DATA, _HEADERS, _PRIORITY, _RST_STREAM})
+_OF_CONNECTION = frozenset({_SETTINGS, _PING, _GOAWAY})
+_LENGTHS = {_PRIORITY: _PRIORITY_BYTES, _RST_STREAM: 4, _PING: 8, _WINDOW_UPDATE: 4}
+#: The settings that have invalid values: the valid ones, and the error for others.
+_SETTING_RANGES = {
+    ENABLE_PUSH: (range(2), ErrorCode.PROTOCOL_ERROR),
+    INITIAL_WINDOW_SIZE: (range(NUMBER_MAX + 1), ErrorCode.FLOW_CONTROL_ERROR),
+    MAX_FRAME_SIZE: (range(FRAME_BYTES_MAX, 1 << 24), ErrorCode.PROTOCOL_ERROR),
+}
 
 #: Length and type in one number, flags, and the stream's number.
 _FRAME_HEAD = Struct(">IBI")
 _NUMBER = Struct(">I")
 _SETTING = Struct(">HI")
 _GOAWAY_HEAD = Struct(">II")
-_PING_DATA = Struct("8s")
 #: Tells the other side's decoder that no table of headers is used. This satisfies any limit that it sets for the table.
 _NO_HEADER_TABLE = b"\x20"
-#: Headers may start with two changes of the table's size. The limit of their size does not count these.
-_match_many_table_sizes = re.compile(rb"(?:[\x20-\x3e]|\x3f[\x80-\xff]*+[\x00-\x7f]){9}").match
-_NO_HEADERS: tuple[bytes, Mapping[str, str]] = (b"", {})
-
-
-def error_name(code: int) -> str:
-    """Return the name of an error code."""
-    return _ERROR_NAMES[code] if code < len(_ERROR_NAMES) else str(code)
-
-
-def encode_headers(headers: Iterable[tuple[str, str]]) -> bytes:
-    """Encode headers without compression, so that the result is valid on any connection."""
-    return b"".join([b"\0" + encode_string(name.encode()) + encode_string(value.encode()) for name, value in headers])
-
-
-def encode_string(data: bytes) -> bytes:
-    """Encode the name or the value of a header without compression."""
-    if len(data) < 127:
-        return bytes((len(data),)) + data
-    length, rest = [127], len(data) - 127
-    while rest >= 128:
-        length.append(rest & 127 | 128)
-        rest >>= 7
-    return bytes((*length, rest)) + data
 
 
 class HTTP2Stream:
@@ -95,14 +68,16 @@ class HTTP2Stream:
 
     @ivar credit: the bytes that may be sent, beyond the initial window.
     @ivar unacknowledged: received bytes that were handled, and not reported to the sender yet.
+    @ivar is_whole: the other side has sent everything.
     """
 
-    __slots__ = ("credit", "number", "unacknowledged")
+    __slots__ = ("credit", "is_whole", "number", "unacknowledged")
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.credit = 0
         self.unacknowledged = 0
+        self.is_whole = False
 
 
 S = TypeVar("S", bound=HTTP2Stream)
@@ -115,6 +90,7 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
     @ivar streams: the open streams by number. Subclasses add and remove them.
     @ivar unhandled: received bytes of frames that are incomplete or postponed.
     @ivar has_settings: the other side has sent its first frame, so it speaks HTTP/2.
+    @ivar last_number: of the last stream that a server's client has opened.
     """
 
     transport: IStreamTransport
@@ -128,6 +104,9 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
         """
         self.streams: dict[int, S] = {}
         self.has_settings = False
+        self.last_number = 0
+        self._last_accepted = NUMBER_MAX
+        self._resets: dict[int, None] = {}
         self._is_client = is_client
         self._window = window
         self._receivable = window
@@ -148,7 +127,7 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
 
     @abstractmethod
     def on_header_block(self, number: int, encoded: bytes, is_last: bool) -> None:
-        """Headers or trailers were received. They must be decoded in their order, also those of a closed stream."""
+        """Headers or trailers were received. Decode all of them in their order, and then ask L{accepts_headers}."""
 
     @abstractmethod
     def on_data(self, stream: S, data: bytes, size: int) -> None:
@@ -160,7 +139,7 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
 
     @abstractmethod
     def on_reset(self, stream: S, code: int) -> None:
-        """The other side has closed a stream in both directions."""
+        """A stream is closed in both directions, by the other side or because of its error."""
 
     @abstractmethod
     def on_window(self, stream: S | None) -> None:
@@ -168,11 +147,15 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
 
     @abstractmethod
     def on_going_away(self, code: int, last_number: int) -> None:
-        """The other side accepts no new streams. With L{NO_ERROR}, those up to C{last_number} may continue."""
+        """The other side accepts no new streams. With C{NO_ERROR}, those up to C{last_number} may continue."""
 
     @abstractmethod
     def on_violation(self, error: PeerMisbehaved) -> None:
         """The other side has violated the protocol. The connection is closed after this call."""
+
+    def on_connection_window(self) -> None:
+        """The window of the connection was closed, and is open again."""
+        self.on_window(None)
 
     def on_ping_response(self) -> None:
         """The other side has responded to L{send_ping}."""
@@ -196,7 +179,7 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
             self._send_frame(_WINDOW_UPDATE, 0, 0, _NUMBER.pack(self._window - DEFAULT_WINDOW))
 
     def send_headers(self, stream: S, headers: bytes, *, is_last: bool = False) -> None:
-        """@param headers: from L{encode_headers}."""
+        """@param headers: from L{encode_headers<txconsul.http2.header_compression.encode_headers>}."""
         headers, self._before_headers = self._before_headers + headers, b""
         kind, flags = _HEADERS, _END_STREAM if is_last else 0
         while len(headers) > FRAME_BYTES_MAX:
@@ -209,6 +192,10 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
         """Whether the window of the connection allows more data."""
         return self._sendable > 0
 
+    def window_of(self, stream: S) -> int:
+        """Return the bytes that the window of a stream allows. They may be negative."""
+        return self._initial_window + stream.credit
+
     def room(self, stream: S) -> int:
         """The most bytes of the next L{send_data}. It may be negative."""
         return min(self._sendable, self._initial_window + stream.credit, FRAME_BYTES_MAX)
@@ -219,13 +206,18 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
         stream.credit -= len(data)
         self._send_frame(_DATA, _END_STREAM if is_last else 0, stream.number, data)
 
-    def send_reset(self, number: int, code: int) -> None:
+    def send_reset(self, number: int, code: ErrorCode) -> None:
         """Close a stream in both directions."""
         self._send_frame(_RST_STREAM, 0, number, _NUMBER.pack(code))
+        if not self._is_client:
+            self._resets[number] = None
+            if len(self._resets) > REMEMBERED_RESETS_MAX:
+                del self._resets[next(iter(self._resets))]
 
-    def send_going_away(self, code: int, last_number: int = NUMBER_MAX) -> None:
-        """Announce the end of the connection. A server handles no stream after C{last_number}."""
-        self._send_frame(_GOAWAY, 0, 0, _GOAWAY_HEAD.pack(0 if self._is_client else last_number, code))
+    def send_going_away(self, code: ErrorCode) -> None:
+        """Announce the end of the connection. A server must refuse all further streams."""
+        self._last_accepted = min(self._last_accepted, self.last_number)
+        self._send_frame(_GOAWAY, 0, 0, _GOAWAY_HEAD.pack(self._last_accepted, code))
 
     def send_ping(self) -> None:
         """Make the other side send something."""
@@ -243,10 +235,14 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
             self._receivable += self._unacknowledged
             self._unacknowledged = 0
         if stream is not None:
-            stream.unacknowledged += size
-            if stream.unacknowledged > self._window // 4:
-                self._send_frame(_WINDOW_UPDATE, 0, stream.number, _NUMBER.pack(stream.unacknowledged))
-                stream.unacknowledged = 0
+            self.acknowledge_stream(stream, size)
+
+    def acknowledge_stream(self, stream: S, size: int) -> None:
+        """Open only the window of a stream. That of the connection was opened for these bytes before."""
+        stream.unacknowledged += size
+        if stream.unacknowledged > self._window // 4:
+            self._send_frame(_WINDOW_UPDATE, 0, stream.number, _NUMBER.pack(stream.unacknowledged))
+            stream.unacknowledged = 0
 
     def flush(self) -> None:
         """Write the collected frames, unless more may follow from the data that is being received."""
@@ -266,11 +262,17 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
         self.write_frames()
         self.transport.loseConnection()
 
-    def close_for(self, error: Exception, code: int = PROTOCOL_ERROR) -> None:
+    def close_for(self, error: PeerMisbehaved) -> None:
         """Close the connection because the other side has violated the protocol."""
-        self.send_going_away(code)
+        self.send_going_away(error.code if isinstance(error, HTTP2Violation) else ErrorCode.PROTOCOL_ERROR)
         self.on_violation(PeerMisbehaved(f"http2: {error}"))
         self.close()
+
+    def fail_stream(self, stream: S, code: ErrorCode) -> None:
+        """Reset a stream because the other side has violated the protocol on it."""
+        self.send_reset(stream.number, code)
+        self.on_reset(stream, code)
+        self.on_idle_frame()
 
     def _send_frame(self, kind: int, flags: int, number: int, payload: bytes | bytearray | memoryview) -> None:
         self._frames.append(_FRAME_HEAD.pack(len(payload) << 8 | kind, flags, number) + payload)
@@ -282,11 +284,32 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
         """The size of the headers that continue in further frames; None if there are none."""
         return None if self._continued is None else len(self._continued[2])
 
+    def accepts_headers(self, number: int) -> bool:
+        """Return whether decoded headers belong to a stream that is open for them, or open a new one at a server."""
+        if (stream := self.streams.get(number)) is not None:
+            if stream.is_whole:
+                self.fail_stream(stream, ErrorCode.STREAM_CLOSED)
+            return not stream.is_whole
+        if self._is_client or number in self._resets:
+            self.on_idle_frame()
+            return False
+        if not number & 1:
+            raise HTTP2Violation(f"a client cannot open stream {number}")
+        if number <= self.last_number:
+            raise HTTP2Violation(f"stream {number} is closed, and has got headers", ErrorCode.STREAM_CLOSED)
+        self.last_number = number
+        return True
+
+    def receive_end(self, stream: S) -> None:
+        """Handle the end of what the other side sends on an open stream."""
+        stream.is_whole = True
+        self.on_end(stream)
+
     def dataReceived(self, data: bytes) -> None:
         self._is_receiving = True
         try:
             self.unhandled = self._handle_frames(self.unhandled + data)
-        except (PeerMisbehaved, HPACKError, UnicodeDecodeError, struct.error) as error:
+        except PeerMisbehaved as error:
             self.close_for(error)
         finally:
             self._is_receiving = False
@@ -297,7 +320,7 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
         position = 0
         if self._needs_preface and not self._is_closed:
             if not PREFACE.startswith(data[: len(PREFACE)]):
-                raise PeerMisbehaved("the preface is missing; is it another protocol?")
+                raise HTTP2Violation("the preface is missing; is it another protocol?")
             if len(data) < len(PREFACE):
                 return data
             self._needs_preface, position = False, len(PREFACE)
@@ -308,9 +331,9 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
             length_and_kind, flags, number = _FRAME_HEAD.unpack_from(data, position)
             length, kind = length_and_kind >> 8, length_and_kind & 255
             if not self.has_settings and kind != _SETTINGS:
-                raise PeerMisbehaved("the first frame has no settings; is it another protocol?")
+                raise HTTP2Violation("the first frame has no settings; is it another protocol?")
             if length > FRAME_BYTES_MAX:
-                raise PeerMisbehaved(f"a frame has {length} bytes")
+                raise HTTP2Violation(f"a frame has {length} bytes", ErrorCode.FRAME_SIZE_ERROR)
             if len(data) < start + length or (position and self.postpones_frames()):
                 return data[position:]
             position = start + length
@@ -322,100 +345,125 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
     def _handle_frame(self, kind: int, flags: int, number: int, payload: bytes) -> None:
         if self._continued is not None or kind == _CONTINUATION:
             self._continue_headers(kind, flags, number, payload)
+        elif kind in (_OF_CONNECTION if number else _OF_STREAM):
+            raise HTTP2Violation(f"a frame of type {kind} is not allowed on stream {number}")
+        elif kind == _HEADERS:
+            self._receive_headers(flags, number, _without_padding(flags, payload))
         elif kind == _DATA:
             self._receive_data(flags, number, payload)
-        elif kind == _HEADERS:
-            headers = _without_padding(flags, payload)[_PRIORITY_BYTES if flags & _HAS_PRIORITY else 0 :]
-            if flags & _END_HEADERS:
-                self.on_header_block(number, headers, bool(flags & _END_STREAM))
-            else:
-                self._continued = (number, flags, bytearray(headers))
+        elif not _has_valid_length(kind, flags, len(payload)):
+            raise HTTP2Violation(f"a frame of type {kind} has {len(payload)} bytes", ErrorCode.FRAME_SIZE_ERROR)
         elif kind == _WINDOW_UPDATE:
             self._open_window(number, _NUMBER.unpack(payload)[0] & NUMBER_MAX)
         elif kind == _RST_STREAM:
-            if number in self.streams:
-                self.on_reset(self.streams[number], *_NUMBER.unpack(payload))
+            if (stream := self._stream_of(number)) is not None:
+                self.on_reset(stream, *_NUMBER.unpack(payload))
+        elif kind == _PRIORITY:
+            _check_priority(number, payload)
         elif kind == _GOAWAY:
             last_number, code = _GOAWAY_HEAD.unpack_from(payload)
             self.on_going_away(code, last_number & NUMBER_MAX)
         elif kind == _PUSH_PROMISE:
-            raise PeerMisbehaved("push is not enabled")
+            raise HTTP2Violation("push is not enabled")
         elif kind == _PING and not flags & _ACK:
-            self._send_frame(_PING, _ACK, 0, *_PING_DATA.unpack(payload))
+            self._send_frame(_PING, _ACK, 0, payload)
         elif kind == _PING:
             self.on_ping_response()
         elif kind == _SETTINGS and not flags & _ACK:
-            self._apply_settings(dict(_SETTING.iter_unpack(payload)))
+            self._apply_settings(payload)
+
+    def _stream_of(self, number: int) -> S | None:
+        """Return the stream of a frame that cannot open one; None if it is closed."""
+        stream = self.streams.get(number)
+        if stream is None and not self._is_client and (number > self.last_number or not number & 1):
+            raise HTTP2Violation(f"stream {number} has got a frame before its headers")
+        return stream
+
+    def _receive_headers(self, flags: int, number: int, headers: bytes) -> None:
+        if flags & _HAS_PRIORITY:
+            _check_priority(number, headers)
+            headers = headers[_PRIORITY_BYTES:]
+        if flags & _END_HEADERS:
+            self.on_header_block(number, headers, bool(flags & _END_STREAM))
+        else:
+            self._continued = (number, flags, bytearray(headers))
 
     def _receive_data(self, flags: int, number: int, payload: bytes) -> None:
         self._receivable -= len(payload)
         if self._receivable < 0:
-            raise PeerMisbehaved("more data was sent than the window allows")
-        stream = self.streams.get(number)
-        if stream is None:
-            self.acknowledge(None, len(payload))
+            raise HTTP2Violation("more data was sent than the window allows", ErrorCode.FLOW_CONTROL_ERROR)
+        stream, data = self._stream_of(number), _without_padding(flags, payload)
+        if stream is not None and not stream.is_whole:
+            self.on_data(stream, data, len(payload))
+            if flags & _END_STREAM and number in self.streams:
+                self.receive_end(stream)
             return
-        self.on_data(stream, _without_padding(flags, payload), len(payload))
-        if flags & _END_STREAM and number in self.streams:
-            self.on_end(stream)
+        self.acknowledge(None, len(payload))
+        if stream is not None:
+            self.fail_stream(stream, ErrorCode.STREAM_CLOSED)
+        elif not (self._is_client or number in self._resets):
+            self.send_reset(number, ErrorCode.STREAM_CLOSED)
+            self.on_idle_frame()
 
     def _continue_headers(self, kind: int, flags: int, number: int, payload: bytes) -> None:
         if self._continued is None or kind != _CONTINUATION or number != self._continued[0]:
-            raise PeerMisbehaved("the frames of headers are not consecutive")
+            raise HTTP2Violation("the frames of headers are not consecutive")
         _, first_flags, headers = self._continued
         headers += payload
         if len(headers) > self._header_bytes_max:
-            raise PeerMisbehaved(f"headers have more than {self._header_bytes_max} bytes")
+            raise HTTP2Violation(f"headers have more than {self._header_bytes_max} bytes", ErrorCode.ENHANCE_YOUR_CALM)
         if flags & _END_HEADERS:
             self._continued = None
             self.on_header_block(number, bytes(headers), bool(first_flags & _END_STREAM))
 
     def _open_window(self, number: int, size: int) -> None:
+        code = ErrorCode.FLOW_CONTROL_ERROR if size else ErrorCode.PROTOCOL_ERROR
         if not number:
             was_closed = self._sendable <= 0
             self._sendable += size
+            if not size or self._sendable > NUMBER_MAX:
+                raise HTTP2Violation(f"the window cannot grow by {size} bytes", code)
             if was_closed:
-                self.on_window(None)
-        elif (stream := self.streams.get(number)) is not None:
+                self.on_connection_window()
+        elif (stream := self._stream_of(number)) is not None:
             stream.credit += size
-            self.on_window(stream)
+            if not size or self.window_of(stream) > NUMBER_MAX:
+                self.fail_stream(stream, code)
+            else:
+                self.on_window(stream)
 
-    def _apply_settings(self, settings: dict[int, int]) -> None:
+    def _apply_settings(self, payload: bytes) -> None:
+        before = self._initial_window
+        for name, value in _SETTING.iter_unpack(payload):
+            if name in _SETTING_RANGES and value not in _SETTING_RANGES[name][0]:
+                raise HTTP2Violation(f"setting {name} cannot be {value}", _SETTING_RANGES[name][1])
+            if name == INITIAL_WINDOW_SIZE:
+                self._initial_window = value
+        has_grown = self._initial_window > before
+        if has_grown and max(map(self.window_of, self.streams.values()), default=0) > NUMBER_MAX:
+            raise HTTP2Violation("the settings make a window too large", ErrorCode.FLOW_CONTROL_ERROR)
         self.has_settings = True
         self._send_frame(_SETTINGS, _ACK, 0, b"")
-        before, self._initial_window = self._initial_window, settings.get(INITIAL_WINDOW_SIZE, self._initial_window)
-        if self._initial_window > before:
+        if has_grown:
             self.on_window(None)
 
 
-class HTTP2Protocol(HTTP2Frames[S]):
-    """One side of a connection whose headers are short text, so that they are decoded at once."""
+def _has_valid_length(kind: int, flags: int, length: int) -> bool:
+    if kind == _SETTINGS:
+        return not (length if flags & _ACK else length % _SETTING.size)
+    return length >= _GOAWAY_HEAD.size if kind == _GOAWAY else length == _LENGTHS.get(kind, length)
 
-    def __init__(self, *, is_client: bool, window: int = DEFAULT_WINDOW) -> None:
-        limit = HEADER_BYTES_MAX if is_client else REQUEST_HEADER_BYTES_MAX
-        super().__init__(is_client=is_client, window=window, header_bytes_max=limit)
-        self._decoder = Decoder(limit)
-        self._last_headers = _NO_HEADERS
 
-    @abstractmethod
-    def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
-        """Headers or trailers were received, for a stream that may be new or closed."""
-
-    def on_header_block(self, number: int, encoded: bytes, is_last: bool) -> None:
-        last, headers = self._last_headers
-        if encoded != last or self._decoder.header_table_size:  # without a table, equal bytes are equal headers
-            if _match_many_table_sizes(encoded):
-                raise PeerMisbehaved("headers have more than 8 changes of the table's size")
-            headers = dict(self._decoder.decode(encoded))  # type: ignore[arg-type]  # they are text
-            self._last_headers = _NO_HEADERS if self._decoder.header_table_size else (encoded, headers)
-        self.on_headers(number, headers)
-        if is_last and number in self.streams:
-            self.on_end(self.streams[number])
+def _check_priority(number: int, payload: bytes) -> None:
+    if len(payload) < _PRIORITY_BYTES:
+        raise HTTP2Violation("the priority of a stream is cut off", ErrorCode.FRAME_SIZE_ERROR)
+    if _NUMBER.unpack_from(payload)[0] & NUMBER_MAX == number:
+        raise HTTP2Violation(f"stream {number} depends on itself")
 
 
 def _without_padding(flags: int, payload: bytes) -> bytes:
     if not flags & _PADDED:
         return payload
     if not payload or payload[0] >= len(payload):
-        raise PeerMisbehaved("the padding of a frame is too long")
+        raise HTTP2Violation("the padding of a frame is too long")
     return payload[1 : len(payload) - payload[0]]
