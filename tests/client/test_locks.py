@@ -54,6 +54,12 @@ class LockTests(ClientTestCase):
             finally:
                 self.ended.append(program.name)
 
+    def compete(self, holder: Program, waiter: Program) -> tuple[Deferred[Any], Deferred[Any]]:
+        """Let one program hold the lock, and then another one wait for it."""
+        held = self.start(self.hold(holder))
+        self.cluster.until(lambda: self.holder() == holder.name)
+        return held, self.start(self.hold(waiter))
+
     def cancel(self, held: Deferred[Any]) -> None:
         """End a program's work as its user does."""
         held.cancel()
@@ -84,7 +90,7 @@ class LockTests(ClientTestCase):
 
     def test_next(self) -> None:
         """The next one acquires the lock as soon as it is released."""
-        first, second = self.start(self.hold(self.program)), self.start(self.hold(self.other))
+        first, second = self.compete(self.program, self.other)
         self.cluster.advance(100)
         self.assertEqual(self.holder(), "program")
         self.cancel(first)
@@ -94,7 +100,7 @@ class LockTests(ClientTestCase):
 
     def test_paused_while_waiting(self) -> None:
         """A session that has expired here may still acquire the lock. The program then competes with a new one."""
-        first, second = self.start(self.hold(self.other)), self.start(self.hold(self.program))
+        first, second = self.compete(self.other, self.program)
         self.cluster.advance(1)
         self.assertEqual(self.holder(), "other")
         self.program.pause(20)
@@ -181,8 +187,7 @@ class LockTests(ClientTestCase):
 
     def test_cutLink(self) -> None:
         """Without contact to the servers, the body ends before anyone else can hold the lock."""
-        held = self.start(self.hold(self.program))
-        waiting = self.start(self.hold(self.other))
+        held, waiting = self.compete(self.program, self.other)
         self.cluster.advance(20)
         self.lost(
             held,
