@@ -5,7 +5,7 @@ Varied requests at a server and through a client agent, with TLS, encrypted goss
                                   [--keys 100000] [--services 5000]
 
 Requests have the token of an application. Prints the CPU time of both agents per request, and their memory. The exit
-status is 1 if a request failed. Needs wrk and dnsperf.
+status is 1 if a request failed. Needs wrk, dnsperf and h2load.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from threading import Event
 from typing import Any
 
 from benchmarks.agents import DNS_PORT, HTTP_PORT, address, memory_mb, raise_file_limit
-from benchmarks.load import Load, cpu_seconds_since, run_dnsperf, run_wrk
+from benchmarks.load import Load, cpu_seconds_since, run_dnsperf, run_h2load, run_wrk
 from benchmarks.report import print_header, print_row
 from benchmarks.secured import (
     HTTPS_PORT,
@@ -311,6 +311,14 @@ class Setup:
         agents = self._datacenter.agents
         return lambda: repeat_until_measurable(lambda: run_wrk(agents, url, connections, self._seconds, script))
 
+    def _run_http2(self) -> Load:
+        """Read random keys at the server, with 32 streams of one connection."""
+        keys = random.choices(range(self._keys), k=50_000)
+        urls = [f"https://{self.server.host}:{HTTPS_PORT}/v1/kv/app/{key}" for key in keys]
+        return repeat_until_measurable(
+            lambda: run_h2load(self._datacenter.agents, urls, self._token, 32, self._seconds)
+        )
+
     def _dns(self, agent: SecuredAgent, services: Sequence[str], outstanding: int = 16) -> Workload:
         """A workload of A queries for random ones of these services."""
 
@@ -360,6 +368,7 @@ class Setup:
             "services-client-changed": after(lambda: self._get("catalog/services"), listed),
             "kv-random": http(server, key, self._keys),
             "kv-https": http(server, key, self._keys, https=True),
+            "kv-http2": self._run_http2,
             "kv-https-new": http(server, key, self._keys, https=True, reconnect=True, connections=4),
             "health-random": churn(http(server, health, self._services), small),
             "dns-random": churn(dns(server, names), small),

@@ -82,6 +82,17 @@ def run_wrk(processes: Sequence[Process], url: str, connections: int, seconds: i
     )
 
 
+def run_h2load(processes: Sequence[Process], urls: Iterable[str], token: str, streams: int, seconds: int) -> Load:
+    """Request URLs in turn by one connection of HTTP/2, and measure these processes."""
+    with tempfile.NamedTemporaryFile("w") as file:
+        file.writelines(f"{url}\n" for url in urls)
+        file.flush()
+        flags = [f"-m{streams}", f"-D{seconds}", "-H", f"x-consul-token: {token}"]
+        output, cpu_seconds = _run(processes, ["h2load", "-i", file.name, *flags])
+    failed = _number(r"(\d+) failed", output)
+    return Load(_number(r"(\d+) done", output), failed, cpu_seconds, _number(r"(\d+)\.\d+ req/s", output))
+
+
 def run_dnsperf(
     processes: Sequence[Process],
     host: str,
