@@ -63,6 +63,16 @@ class StreamTests(DataPlaneTestCase):
             self.assertWorks(self.endpoint(service))
         self.assertEqual(self.streams(), 1)
 
+    def test_certificateAskedForLater(self):
+        """The refusal of a stream that names no certificate yet is no refusal of the token."""
+        self.serve()
+        endpoint = self.endpoint()
+        subscriber = endpoint._subscriber
+        endpoint._upstream.subscribe(subscriber.view())
+        self.cluster.advance(0.1)
+        self.assertWorks(endpoint)
+        self.assertFalse(self.logged("refuses the token"))
+
     def test_notSharedBetweenTokens(self):
         """A client does not get the certificate that another token has read."""
         self.serve()

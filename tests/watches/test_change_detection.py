@@ -47,6 +47,14 @@ class ProgressTests(SynchronousTestCase):
         self.assertEqual(progress.next_params(), {"index": "9"})
         self.assertEqual(self.change(progress, 10, {}), (10, {}))
 
+    def test_sameIndex(self) -> None:
+        """Other data is reported also with the same index, as after a change of the token's permissions."""
+        progress = ChangeDetector(SERVICES)
+        self.change(progress, 7, {})
+        self.assertEqual(
+            (self.change(progress, 7, {"a": []}), progress.next_params()), ((7, {"a": []}), {"index": "7"})
+        )
+
     def test_indexGoesBack(self) -> None:
         """After a decreased index, the next query does not block."""
         progress = ChangeDetector(SERVICES)

@@ -126,10 +126,11 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual(with_slash, first | {"match": first["match"] | {"prefix": "/a/"}})
         two = "two.default.dc1.internal.t.consul"
         self.assertEqual(first["match"], {"prefix": "/a", "query_parameters": [{"name": "q", "present_match": True}]})
-        self.assertEqual(
-            first["route"],
-            {"cluster": two, "prefix_rewrite": "/", "timeout": "3s", "retry_policy": {"num_retries": 3}},
-        )
+        retries = first["route"].pop("retry_policy")
+        self.assertEqual(first["route"], {"cluster": two, "prefix_rewrite": "/", "timeout": "3s"})
+        self.assertEqual(retries["num_retries"], 3)
+        self.assertEqual(retries["retry_host_predicate"][0]["name"], "envoy.retry_host_predicates.previous_hosts")
+        self.assertEqual(there[CLUSTER][two]["circuit_breakers"]["thresholds"][0]["max_retries"], 1024)
         added, replaced = first["request_headers_to_add"]
         self.assertEqual(added, {"header": {"key": "a", "value": "1"}, "append_action": "APPEND_IF_EXISTS_OR_ADD"})
         self.assertEqual(

@@ -186,11 +186,16 @@ Transport = Callable[[APIRequest], APIResponse]
 
 
 class APIClient:
-    """Makes requests to one agent."""
+    """
+    Makes requests to one agent.
+
+    @ivar has_hidden_results: a response has lacked results that the token may not read.
+    """
 
     def __init__(self, settings: ClientSettings, transport: Transport) -> None:
         self._settings = settings
         self._transport = transport
+        self.has_hidden_results = False
 
     def call(
         self,
@@ -214,6 +219,7 @@ class APIClient:
         data = json.dumps(body).encode() if isinstance(body, Mapping) else body
         response = self._exchange(self._request(method, path, params or {}, data, headers or {}), error_prefix)
         response.error_prefix = error_prefix
+        self.has_hidden_results |= response.headers.get("x-consul-results-filtered-by-acls") == "true"
         if response.status not in allowed or (response.status == 404 and not is_from_agent(response.headers)):
             text = response.read().decode("utf-8", "replace").strip()
             raise StatusError(response.status, text, error_prefix)

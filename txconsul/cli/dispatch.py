@@ -11,7 +11,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 from importlib import import_module
-from typing import BinaryIO
+from typing import TYPE_CHECKING, BinaryIO
 
 from txconsul.cli.command_call import CommandFunction, Connect, write_line
 from txconsul.cli.command_table import COMMANDS, ENTERPRISE_COMMANDS, SHOW_HELP, CommandRow
@@ -19,12 +19,18 @@ from txconsul.cli.go_error_messages import go_quoted, to_bytes
 from txconsul.errors import not_on_windows
 from txconsul.language.spelling import did_you_mean, nearest
 
+if TYPE_CHECKING:
+    from txconsul.cli.api_client import APIClient
+    from txconsul.net.http.agent_settings import ClientSettings
+
 #: The exit status without a command, or with an unknown one; shells use the same.
 UNKNOWN_COMMAND = 127
 
 _HELP = ("-h", "-help", "--help")
 _VERSION = ("-v", "-version", "--version")
 _COMPLETION = {"autocomplete-install", "autocomplete-uninstall"}
+#: The last words of the commands that list or export. They say if results were hidden.
+_LISTING = {"list", "export", "get", "match", "members", "nodes", "services", "exported-services", "imported-services"}
 
 Table = Mapping[tuple[str, ...], CommandRow]
 
@@ -81,7 +87,18 @@ def dispatch(
     row = table[name]
     status = SHOW_HELP
     if row.target:
-        status = command_function(row)(arguments, environment, stdin, stdout, stderr, connect)
+        clients: list[APIClient] = []
+
+        def connect_and_keep(settings: ClientSettings) -> APIClient:
+            clients.append(connect(settings))
+            return clients[-1]
+
+        is_listing = name[-1] in _LISTING and name != ("services", "export")
+        status = command_function(row)(
+            arguments, environment, stdin, stdout, stderr, connect_and_keep if is_listing else connect
+        )
+        if any(client.has_hidden_results for client in clients):
+            write_line(stderr, "Warning: some results are hidden, since the token may not read them.")
     if status == SHOW_HELP:
         if arguments and not arguments[0].startswith("-") and _subcommands(name, table):
             write_line(stderr, f"{_unknown_command_message(arguments[0], name, table)}\n")

@@ -6,6 +6,7 @@ Source: Consul's documentation of service resolvers. The error messages are Cons
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.services import MeshGatewayConfig, TransparentProxyConfig
-from txconsul.records.config_entry.base import E, as_kind
+from txconsul.records.config_entry.base import ConfigEntry, E, as_kind
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
@@ -74,12 +75,25 @@ class ChainParameters(NamedTuple):
 ANYWHERE = ChainParameters()
 
 
+def missing_protocol_hint(read: Callable[[str, str], ConfigEntry | None], service: str) -> str:
+    """Return the end of an error for a service that is TCP only because it has C{service-defaults}; else nothing."""
+    own = as_kind(read(ServiceConfigEntry.KIND, service), ServiceConfigEntry)
+    common = as_kind(read(*PROXY_DEFAULTS), ProxyConfigEntry) if own and not own.protocol else None
+    if common is None or common.protocol.lower() in ("", "tcp"):
+        return ""
+    return (
+        f'. The service-defaults of {quote(service)} have no Protocol, which means "tcp" in spite of proxy-defaults.'
+        f" Add Protocol = {quote(common.protocol)}"
+    )
+
+
 class ChainTargets:
     """
     Collects the ends of one chain.
 
     @ivar protocol: the common protocol of the services so far.
     @ivar protocol_sources: the kinds of the entries that it is taken from.
+    @ivar protocol_hint: for the end of an error, if a service has lost the protocol of C{proxy-defaults}.
     @ivar nodes: the resolver nodes by key.
     @ivar targets: the targets by id.
     @ivar customized: the names of the fields of the L{ChainParameters} that had an effect.
@@ -87,7 +101,7 @@ class ChainTargets:
 
     def __init__(self, chain: str, entries: Entries, setting: ChainParameters) -> None:
         """@param chain: its name, for errors."""
-        self.protocol = ""
+        self.protocol = self.protocol_hint = ""
         self.protocol_sources: set[str] = set()
         self.nodes: dict[str, DiscoveryGraphNode] = {}
         self.targets: dict[str, DiscoveryTarget] = {}
@@ -110,10 +124,12 @@ class ChainTargets:
         defaults = self._entry(ServiceConfigEntry, service) or self._defaults
         self.protocol_sources.add(defaults.KIND)
         protocol = defaults.protocol.lower() or "tcp"
+        self.protocol_hint = self.protocol_hint or missing_protocol_hint(lambda *key: self._entries.get(key), service)
         if self.protocol and protocol != self.protocol:
             raise InvalidRequest(
                 f"discovery chain {quote(self._chain)} uses inconsistent protocols;"
                 f" service {quote(service)} has {quote(protocol)} which is not {quote(self.protocol)}"
+                + self.protocol_hint
             )
         self.protocol = protocol
 

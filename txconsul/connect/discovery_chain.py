@@ -65,9 +65,11 @@ class Chain:
             self._check_cycles()
             self._check_split_count()
         if not self.start.startswith("resolver:") and self.protocol not in HTTP_LIKE:
+            hint = self._targets.protocol_hint
+            need = hint and f", which the service-{self.start.partition(':')[0]} {quote(service)} needs"
             raise InvalidRequest(
                 f"discovery chain {quote(service)} uses a protocol {quote(self.protocol)}"
-                " that does not permit advanced routing or splitting behavior"
+                f" that does not permit advanced routing or splitting behavior{hint}{need}"
             )
 
     def _router_or_splitter(self, kind: type[E], name: str) -> E | None:

@@ -52,7 +52,7 @@ class FirstWrite(NamedTuple, Generic[Request]):
     """
     One write of the first leader.
 
-    @ivar problem: the start of the log line if it fails.
+    @ivar problem: the start of the log line if it fails; empty if it is then tried again.
     @ivar is_awaited: whether later writes wait for it. Others are validated side by side, and may overtake each other.
     """
 
@@ -101,6 +101,8 @@ class FirstWrites(Service, Generic[Request]):
             self._job.succeeded()
 
     def _on_failure(self, reason: Failure, write: FirstWrite[Request]) -> None:
+        if not write.problem:
+            return
         self._has_failed = True
         self._job.failed(f"{write.problem}: {reason.getErrorMessage()}", lasting=True)
         _log.emit(write.level, "{problem}: {error}", problem=write.problem, error=reason.getErrorMessage())
@@ -164,10 +166,21 @@ def feature_gates(store: Store, gates: Iterable[tuple[str, bool]]) -> Iterator[F
 def config_entries(
     store: Store, datacenter: str, entries: Iterable[ConfigEntry]
 ) -> Iterator[FirstWrite[ConfigEntryRequest]]:
-    """Yield the writes of the missing bootstrap config entries, in their order: one may need another."""
-    for entry in entries:
-        if store.config_entries.get(entry.KIND, entry.entry_name) is None:
+    """Yield the writes of the missing bootstrap config entries. One may need another, so they are tried in rounds."""
+
+    def missing() -> list[ConfigEntry]:
+        return [entry for entry in ordered if store.config_entries.get(entry.KIND, entry.entry_name) is None]
+
+    def writes(entries: list[ConfigEntry], *, may_fail: bool) -> Iterator[FirstWrite[ConfigEntryRequest]]:
+        for entry in entries:
             # with an index of 0, the entry is written only if there is still none
             request = ConfigEntryRequest(datacenter=datacenter, op="upsert-cas", entry=entry)
-            problem = f"Failed to apply configuration entry {entry.KIND} / {entry.entry_name}"
+            problem = "" if may_fail else f"Failed to apply configuration entry {entry.KIND} / {entry.entry_name}"
             yield FirstWrite(apply_config_entry, request, problem, LogLevel.error, is_awaited=True)
+
+    # Protocols come first: an entry that joins two services would keep either of them from getting another one.
+    ordered, before = sorted(entries, key=lambda entry: not entry.KIND.endswith("-defaults")), None
+    while len(left := missing()) > 1 and len(left) != before:
+        before = len(left)
+        yield from writes(left, may_fail=True)
+    yield from writes(left, may_fail=False)

@@ -50,6 +50,14 @@ def possible_voters(store: Store, consensus: RaftAccess, known: Mapping[str, Ser
     return [server for server in consensus.configuration.servers if not server.suffrage or server.id in standbys]
 
 
+def stored_role(store: Store, datacenter: str) -> bool | None:
+    """Return whether a state is that of the primary datacenter; None if it does not show that."""
+    if (entry := store.tables.metadata.rows.get(PRIMARY_KEY)) is not None and entry.value:
+        return entry.value == datacenter
+    # Without a stored name, the certificate authority shows the role.
+    return next((not is_of_secondary(root) for root in store.tables.ca_roots.rows.values() if root.active), None)
+
+
 class PrimaryAgreement:
     """
     Compares this server's C{primary_datacenter} with that of the other servers, and with the stored one.
@@ -75,12 +83,7 @@ class PrimaryAgreement:
 
     def is_changing(self) -> bool:
         """Whether this server gives its datacenter another role than the state does."""
-        is_primary = self.primary == self.datacenter
-        if stored := self.stored():
-            return (stored == self.datacenter) != is_primary
-        # Without a stored name, the certificate authority shows the role.
-        roots = self._store.tables.ca_roots.rows.values()
-        return any(root.active and is_of_secondary(root) == is_primary for root in roots)
+        return stored_role(self._store, self.datacenter) not in (None, self.primary == self.datacenter)
 
     def disagreement(self) -> str:
         """Which voters do not give this datacenter the role that this server gives it; empty if all do."""

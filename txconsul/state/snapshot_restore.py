@@ -17,6 +17,7 @@ from txconsul.codec.config_entry import kind_of, read_request
 from txconsul.codec.gomsgpack import BadMessage, from_wire, stream
 from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest
+from txconsul.language.go.quote import quote
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
@@ -39,6 +40,7 @@ from txconsul.state.store import Store
 STEP_RECORDS = 50
 
 _NOTHING = object()
+_NAMING_FIELDS = (b"Key", b"AccessorID", b"Name", b"Node")
 #: An index table entry for the data imported from a peer.
 _FOREIGN = re.compile(r"peer\.([^:]+):(.*)", re.DOTALL)
 #: Discovery chains compiled in one step.
@@ -73,6 +75,8 @@ def load(store: Store, source: BinaryIO) -> Iterator[float]:
             read(value)
         except RecursionError:  # a registration may contain one of its own class
             raise BadMessage("a snapshot record is nested too deeply") from None
+        except Corrupt as error:
+            raise type(error)(f"{error} (in {_describe_record(type_, value)})") from None
         count += 1
         if count == STEP_RECORDS:
             count = 0
@@ -86,6 +90,14 @@ def load(store: Store, source: BinaryIO) -> Iterator[float]:
     for count, _ in enumerate(store.tables.chain_summaries.update_in_steps(), 1):
         if count % _STEP_CHAINS == 0:
             yield 0.99 if total else 0.0
+
+
+def _describe_record(type_: int, value: object) -> str:
+    """Name a record by its type, and by a field that is no secret."""
+    kind = Command(type_).name.lower().replace("_", " ") if type_ in set(Command) else type_
+    fields = value if type(value) is dict else {}
+    name = next((fields[key] for key in _NAMING_FIELDS if type(fields.get(key)) is bytes and fields[key]), None)
+    return f"a record of the type {kind}" + (f", {quote(name[:80])}" if name else "")
 
 
 def _stream_length(source: BinaryIO) -> int:

@@ -108,10 +108,9 @@ class ChangeDetector:
             return self._detect_change(0, data)
         self._failures = 0
         index = max(index, 1)  # a request with index 0 would not block
-        if index == self._index:
-            return None  # the blocking query timed out
-        # After a restore the index may be lower. Then the next request must not wait for the old one.
-        self._index = index if index > self._index or self._plan.is_events else 0
+        # After a restore the index may be lower. Then the next request must not wait for the old one. With the same
+        # index the data may differ too, since the token's permissions may have changed.
+        self._index = index if index >= self._index or self._plan.is_events else 0
         return self._new_events(index, data) if self._plan.is_events else self._detect_change(index, data)
 
     def failed(self) -> float:

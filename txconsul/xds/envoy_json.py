@@ -54,7 +54,7 @@ OutlierDetection: 7 success_rate_minimum_hosts UInt32Value, 8 success_rate_reque
     17 enforcing_failure_percentage UInt32Value, 18 enforcing_failure_percentage_local_origin UInt32Value,
     19 failure_percentage_minimum_hosts UInt32Value, 20 failure_percentage_request_volume UInt32Value,
     22 max_ejection_time_jitter Duration, 23 successful_active_health_check_uneject_host BoolValue
-Thresholds: 1 priority RoutingPriority, 5 max_retries UInt32Value
+Thresholds: 1 priority RoutingPriority
 Listener: 5 per_connection_buffer_limit_bytes UInt32Value, 28 stat_prefix
 RetryPolicy: 3 per_try_timeout Duration
 HttpConnectionManager: 1 codec_type CodecType, 7 tracing Tracing, 14 use_remote_address BoolValue,

@@ -58,7 +58,8 @@ AggregateCluster = envoy.extensions.clusters.aggregate.v3.ClusterConfig: 1 clust
 RingHashLbConfig: 1 minimum_ring_size UInt64Value, 4 maximum_ring_size UInt64Value
 LeastRequestLbConfig: 1 choice_count UInt32Value
 CircuitBreakers: 1 thresholds Thresholds*
-Thresholds: 2 max_connections UInt32Value, 3 max_pending_requests UInt32Value, 4 max_requests UInt32Value
+Thresholds: 2 max_connections UInt32Value, 3 max_pending_requests UInt32Value, 4 max_requests UInt32Value,
+    5 max_retries UInt32Value
 OutlierDetection: 1 consecutive_5xx UInt32Value, 2 interval Duration, 3 base_ejection_time Duration,
     4 max_ejection_percent UInt32Value, 5 enforcing_consecutive_5xx UInt32Value,
     10 consecutive_gateway_failure UInt32Value, 11 enforcing_consecutive_gateway_failure UInt32Value
@@ -120,7 +121,10 @@ RouteAction: 1 cluster, 3 weighted_clusters WeightedCluster, 5 prefix_rewrite, 7
 WeightedCluster: 1 clusters ClusterWeight*
 ClusterWeight: 1 name, 2 weight UInt32Value, 4 request_headers_to_add HeaderValueOption*,
     5 response_headers_to_add HeaderValueOption*, 6 response_headers_to_remove *, 9 request_headers_to_remove *
-RetryPolicy: 1 retry_on, 2 num_retries UInt32Value, 7 retriable_status_codes uint32*
+RetryPolicy: 1 retry_on, 2 num_retries UInt32Value, 5 retry_host_predicate RetryHostPredicate*,
+    6 host_selection_retry_max_attempts int64, 7 retriable_status_codes uint32*
+RetryHostPredicate: 1 name, 3 typed_config Any
+PreviousHosts = envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
 HashPolicy: 1 header HashHeader, 2 cookie HashCookie, 3 connection_properties HashConnection, 4 terminal bool,
     5 query_parameter HashParameter
 HashHeader: 1 header_name

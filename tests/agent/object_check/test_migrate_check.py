@@ -14,6 +14,7 @@ from txconsul.codec.config_entry import entry_from
 from txconsul.codec.gomsgpack import pack
 from txconsul.records.acl.objects import ACLLink, ACLToken
 from txconsul.records.catalog.prepared_queries import PreparedQuery, QueryTemplateOptions, ServiceQuery
+from txconsul.records.catalog.services import ExposeConfig
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.uuid_keys import query_key
@@ -101,6 +102,29 @@ def unnormalized(state):
     return state
 
 
+def routed(state, **fields):
+    """Give db a router that sends all requests to b."""
+    routes = [{**TO_B[0], "Destination": {"Service": "b", **fields}}]
+    return state.entry("proxy-defaults", "global", Config={"protocol": "http"}).entry(
+        "service-router", "db", Routes=routes
+    )
+
+
+def published(state, *services):
+    return state.entry("http-route", "r", Rules=[{"Services": [*services]}])
+
+
+def timed(state, service="b"):
+    return state.entry("service-resolver", service, RequestTimeout="3s")
+
+
+def provider(state, **fields):
+    return state.entry("jwt-provider", "p", JSONWebKeySet={"Remote": {"URI": "https://a.example/", **fields}})
+
+
+IDLE = {"local_idle_timeout_ms": 3000}
+EXPOSED = ExposeConfig(checks=True)
+FILTERED = {"Name": "a", "Filters": {"URLRewrite": {"Path": "/a"}}}
 #: For each case: what changes an ordinary state, and the beginnings of its findings.
 CASES = {
     "ordinary": (lambda s: s,),
@@ -141,6 +165,40 @@ CASES = {
             .entry("service-router", "db", Routes=TO_B)
             .sidecar()
         ),
+    ),
+    "route": (lambda s: published(routed(s), {"Name": "b"}, {"Name": "c"}),),
+    "routeToRouter": (
+        lambda s: published(routed(s), {"Name": "db"}),
+        "differs config entry http-route/r: The gateway follows the service-router of db, which Consul ignores there."
+        " So it publishes b,",
+    ),
+    "filter": (lambda s: published(s, FILTERED),),
+    "weightedFilter": (
+        lambda s: published(s, FILTERED, {"Name": "b"}),
+        "differs config entry http-route/r: The Filters",
+    ),
+    "timeout": (lambda s: timed(routed(s), "c"),),
+    "timeoutOfRoute": (lambda s: timed(routed(s, RequestTimeout="1s")),),
+    "timeoutBehindRouter": (lambda s: timed(routed(s)), "differs discovery chain db: The RequestTimeout"),
+    "idleHTTP": (lambda s: s.sidecar(config={"protocol": "http", **IDLE}),),
+    "idleTCP": (
+        lambda s: s.entry("proxy-defaults", "global", Config=IDLE).sidecar(),
+        "differs proxy n/proxy: local_idle_timeout_ms closes",
+    ),
+    "exposed": (lambda s: s.sidecar(expose=EXPOSED),),
+    "exposedTimeout": (
+        lambda s: s.sidecar(config={"protocol": "http", **IDLE}, expose=EXPOSED),
+        "differs proxy n/proxy: local_request_timeout_ms and",
+    ),
+    "handshake": (lambda s: s.sidecar(config={"handshake_timeout_ms": 5}), "differs proxy n/proxy: handshake_timeout"),
+    "provider": (provider,),
+    "trustedCA": (
+        lambda s: provider(s, JWKSCluster={"TLSCertificates": {"TrustedCA": {"Filename": "/ca"}}}),
+        "differs config entry jwt-provider/p: With its TrustedCA",
+    ),
+    "clockSkew": (
+        lambda s: s.entry("jwt-provider", "p", ClockSkewSeconds=5, JSONWebKeySet={"Local": {"Filename": "/k"}}),
+        "differs config entry jwt-provider/p: Its ClockSkewSeconds",
     ),
     "brokenChain": (
         lambda s: s.entry("service-router", "db", Routes=TO_B).sidecar(),

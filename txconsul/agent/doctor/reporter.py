@@ -44,7 +44,7 @@ from txconsul.language.host_port import join_address
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun
-from txconsul.records.operator.client_problems import REMOVED_AGENT, ProblemGroup
+from txconsul.records.operator.client_problems import OPEN_PERMISSIONS, REMOVED_AGENT, ProblemGroup
 from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState
 from txconsul.records.operator.doctor import (
     ISSUED_CERTIFICATE,
@@ -209,6 +209,7 @@ class Reporter:
         flapping = await self._flapping(authorizer)
         not_run = await self._not_run(authorizer)
         unseen = await self._unseen(authorizer)
+        of_intentions = await self._warnings_of_intentions()
         await pinging
         await measuring_links
         datacenters = await asking
@@ -262,11 +263,22 @@ class Reporter:
             shortage=self._load.shortage,
             limits=self._limits() if self._load.shortage else None,
             obstacle=obstacle,
-            warnings=self._warnings.codes,
+            warnings=(*self._warnings.codes, *of_intentions),
             unapplied_settings=self._warnings.unapplied_settings,
             broken_objects=None if self._restored is None else self._restored.report(authorizer),
         )
         return self._with_raft(self.with_public_facts(report))
+
+    async def _warnings_of_intentions(self) -> tuple[str, ...]:
+        """Return a warning at the leader if permissions let unmatched requests pass a wildcard's deny."""
+        server = self._server
+        policy = self._configuration.default_intention_policy or self._configuration.acl.default_policy
+        if server is None or not server.consensus.is_leader or policy != "allow":
+            return ()
+        from txconsul.connect.open_permissions import open_permissions_in_steps  # client agents do not need it
+
+        found = await server.slices.queue(open_permissions_in_steps(server.store.intentions.each()))
+        return (OPEN_PERMISSIONS,) * bool(found)
 
     async def report_alone(self) -> AgentReport:
         """

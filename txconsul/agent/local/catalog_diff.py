@@ -88,8 +88,8 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
 
     This runs in steps, and C{local} may change between them. So each step reads the current entry.
 
-    A service with C{enable_tag_override} gets the catalog's tags. An output that is sent later does not count as a
-    difference. After the start, a check without a result gets the catalog's status.
+    A service with C{enable_tag_override} gets the catalog's tags, unless it has new ones. An output that is sent later
+    does not count as a difference. After the start, a check without a result gets the catalog's status.
 
     @param services: the node's services in the catalog, by id; C{checks} likewise.
     """
@@ -145,7 +145,9 @@ def _entry_to_compare(entries: LocalEntries[E], id: str, in_catalog: object) -> 
 def _compare_service(local: LocalState, id: str, in_catalog: NodeService | None) -> None:
     entry = _entry_to_compare(local.services, id, in_catalog)
     if entry is not None and in_catalog is not None:
-        entry.service = _with_catalog_values(entry.service, in_catalog)
+        if (entry.service.tags or ()) == (in_catalog.tags or ()):
+            local.tags_synced(entry)
+        entry.service = _with_catalog_values(entry, in_catalog)
         entry.in_sync, entry.withdrawn = same_service(entry.service, in_catalog), False
 
 
@@ -158,12 +160,13 @@ def _compare_check(local: LocalState, id: str, in_catalog: HealthCheck | None) -
         entry.in_sync = same_check(entry.check, in_catalog, with_output=entry.deferred_until is None)
 
 
-def _with_catalog_values(own: NodeService, in_catalog: NodeService) -> NodeService:
+def _with_catalog_values(entry: LocalService, in_catalog: NodeService) -> NodeService:
     """
     Return the agent's service with the values that come from the catalog: overridden tags, and the addresses that the
     servers added.
     """
-    if own.enable_tag_override and (own.tags or ()) != (in_catalog.tags or ()):
+    own = entry.service
+    if own.enable_tag_override and not entry.has_new_tags and (own.tags or ()) != (in_catalog.tags or ()):
         own = msgspec.structs.replace(own, tags=in_catalog.tags)
     return with_servers_addresses(own, in_catalog)
 
@@ -338,6 +341,7 @@ def _register(
         local.node_in_sync = True
         if entry is not None and entry.service is service:
             entry.in_sync = True
+            local.tags_synced(entry)
         for local_check, check in zip(checks, sent, strict=True):
             local.check_synced(local_check, check, now)
 

@@ -169,7 +169,11 @@ class DefinitionLoader:
             service = msgspec.structs.replace(service, proxy=ConnectProxyConfig())
         self._table.put_service(
             RegisteredService(
-                with_default_port(service), persisted.token, configured=False, automatic_port=persisted.automatic_port
+                with_default_port(service),
+                persisted.token,
+                configured=False,
+                automatic_port=persisted.automatic_port,
+                has_new_tags=persisted.has_new_tags,
             )
         )
 

@@ -34,6 +34,7 @@ class LocalService(msgspec.Struct, eq=False):
     @ivar deleted: it was removed here, but not yet from the catalog.
     @ivar only_in_catalog: it is deleted because a comparison found it in the catalog, and not here.
     @ivar withdrawn: it was removed from the catalog, because it fails and its token may not report that.
+    @ivar has_new_tags: its tags were registered, and win over the catalog's until it has them.
     """
 
     service: NodeService
@@ -43,6 +44,7 @@ class LocalService(msgspec.Struct, eq=False):
     in_sync: bool = False
     only_in_catalog: bool = False
     withdrawn: bool = False
+    has_new_tags: bool = False
 
 
 class LocalCheck(msgspec.Struct, eq=False):
@@ -161,6 +163,7 @@ class LocalState:
     @ivar services: by id, including those that still have to be removed from the catalog; likewise C{checks}.
     @ivar node_in_sync: the catalog has the node's own addresses and metadata.
     @ivar on_service_added: called after the registration of a service; C{on_service_removed}: after its removal.
+    @ivar on_tags_synced: called when the catalog has got the new tags of a service.
     @ivar service_changed: called with the ID of each service that is added, replaced or removed.
     @ivar initial_statuses: of the checks that may keep the catalog's status until their first result, by id.
     """
@@ -175,6 +178,7 @@ class LocalState:
         self.checks: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
         self.on_service_added: Callable[[str], object] = lambda id: None
+        self.on_tags_synced: Callable[[str], object] = lambda id: None
         self.service_changed: Callable[[str], object] = lambda id: None
         self.on_service_removed: Callable[[NodeService], object] = lambda service: None
         self._sends_at_once = False
@@ -207,10 +211,12 @@ class LocalState:
 
     # ---- changing ----
 
-    def add_service(self, service: NodeService, token: str = "", configured: bool = False) -> None:
+    def add_service(
+        self, service: NodeService, token: str = "", configured: bool = False, *, has_new_tags: bool = False
+    ) -> None:
         """Add or replace a service. An identical one is not sent to the catalog again."""
         before = self.services.get(service.id)
-        entry = self.services[service.id] = LocalService(service, token, configured)
+        entry = self.services[service.id] = LocalService(service, token, configured, has_new_tags=has_new_tags)
         if before is not None and not before.deleted and before.token == token:
             # Programs such as Nomad repeat registrations, without the addresses from the servers.
             same = with_servers_addresses(service, before.service)
@@ -221,6 +227,12 @@ class LocalState:
         self.on_service_added(service.id)
         self.service_changed(service.id)
         self._notify(service.id)
+
+    def tags_synced(self, entry: LocalService) -> None:
+        """Note that the catalog has the tags of a service. From now on, others may override them."""
+        if entry.has_new_tags and self.services.get(entry.service.id) is entry:
+            entry.has_new_tags = False
+            self.on_tags_synced(entry.service.id)
 
     def remove_service(self, id: str) -> None:
         """Remove a service, but not its checks."""

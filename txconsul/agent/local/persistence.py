@@ -44,6 +44,7 @@ class PersistedService(Record, frozen=True):
     A service from the HTTP API. C{locally_registered_as_sidecar} is not part of the service's JSON.
 
     @ivar automatic_port: whether the agent has chosen its port. Consul and earlier releases do not say so.
+    @ivar has_new_tags: the catalog has not got its tags yet, so it may not override them.
     """
 
     token: str = ""
@@ -51,6 +52,7 @@ class PersistedService(Record, frozen=True):
     source: str = "remote"
     locally_registered_as_sidecar: bool = False
     automatic_port: Annotated[bool, OMIT_JSON] = False
+    has_new_tags: Annotated[bool, OMIT_JSON] = False
 
 
 class SidecarPort(Record, frozen=True):

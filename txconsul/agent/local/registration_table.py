@@ -41,6 +41,7 @@ class RegisteredService(msgspec.Struct, eq=False):
     token: str
     configured: bool
     automatic_port: bool = False
+    has_new_tags: bool = False
 
 
 class RegisteredCheck(msgspec.Struct, eq=False):
@@ -94,6 +95,7 @@ class RegistrationTable:
         self.dual_stack = dual_stack
         self.node = node
         self._local = local
+        local.on_tags_synced = self._on_tags_synced
         self._running = running
         self._entries = entries
         entries.changed = self._on_entries_changed
@@ -159,7 +161,9 @@ class RegistrationTable:
         addresses = tagged_addresses(service)
         weights = service.weights or Weights(passing=1, warning=1)
         service = msgspec.structs.replace(service, tagged_addresses=addresses, weights=weights)
-        self.store_service(RegisteredService(service, token, configured, automatic_port))
+        shown = self._local.services.get(service.id) if service.enable_tag_override and not configured else None
+        has_new_tags = shown is not None and (shown.has_new_tags or (shown.service.tags or ()) != (service.tags or ()))
+        self.store_service(RegisteredService(service, token, configured, automatic_port, has_new_tags))
         ids = ids_of(service.id, checks)
         # Of two checks with the same ID, the last one counts.
         for id, check_type in dict(zip(ids, checks, strict=True)).items():
@@ -186,17 +190,28 @@ class RegistrationTable:
         service = registered.service
         before = self.services.get(service.id)
         if not registered.configured:
-            self._files.store_service(
-                PersistedService(
-                    token=registered.token,
-                    service=service,
-                    locally_registered_as_sidecar=service.locally_registered_as_sidecar,
-                    automatic_port=registered.automatic_port,
-                )
-            )
+            self._write_service(registered)
         elif before is not None and not before.configured:
             self._files.forget_service(service.id)
         self.put_service(registered)
+
+    def _write_service(self, registered: RegisteredService) -> None:
+        self._files.store_service(
+            PersistedService(
+                token=registered.token,
+                service=registered.service,
+                locally_registered_as_sidecar=registered.service.locally_registered_as_sidecar,
+                automatic_port=registered.automatic_port,
+                has_new_tags=registered.has_new_tags,
+            )
+        )
+
+    def _on_tags_synced(self, id: str) -> None:
+        """Store that the catalog has a service's tags, so that a restart does not send them again."""
+        if (registered := self.services.get(id)) is not None and registered.has_new_tags:
+            registered.has_new_tags = False
+            self._write_service(registered)
+            self._files.commit_unobserved()
 
     def put_service(self, registered: RegisteredService) -> None:
         """Add or replace a service, without storing it."""
@@ -223,7 +238,7 @@ class RegistrationTable:
         if registered is None:
             return
         before = self._local.service(service.id)
-        self._local.add_service(service, registered.token, registered.configured)
+        self._local.add_service(service, registered.token, registered.configured, has_new_tags=registered.has_new_tags)
         if (
             before is not None
             and destination_of(before) != destination_of(service)

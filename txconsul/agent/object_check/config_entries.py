@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
+from txconsul.agent.object_check import applied_settings
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails
 from txconsul.codec.config_entry import kind_of
 from txconsul.connect.envoy_validation import validate_entry
@@ -12,10 +13,12 @@ from txconsul.endpoints.mesh.envoy_customizations import Customizations, of_entr
 from txconsul.records.catalog.services import SERVERS_SERVICE, EnvoyExtension
 from txconsul.records.command import Command
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
+from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.envoy.extensions import LAMBDA
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
+from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
@@ -43,6 +46,10 @@ async def _check_entry(context: CheckContext, entry: ConfigEntry) -> Problems:
         problems += _precedence_differences(entry, context)
     elif isinstance(entry, APIGatewayConfigEntry | IngressGatewayConfigEntry):
         problems += _gateway_differences(entry, context.store)
+    elif isinstance(entry, HTTPRouteConfigEntry):
+        problems += applied_settings.of_route(entry, context.store)
+    elif isinstance(entry, JWTProviderConfigEntry):
+        problems += applied_settings.of_jwt_provider(entry)
     return problems
 
 

@@ -22,6 +22,7 @@ from txconsul.agent.mesh.proxy_registration import RegisteredProxy
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import KINDS, ProxyState
 from txconsul.agent.mesh.queries import Queries, SharedWatches
+from txconsul.agent.object_check import applied_settings
 from txconsul.agent.object_check.config_entries import needs_mesh_write
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails, own_fault
 from txconsul.door.authorizer import ALLOW_ALL
@@ -203,6 +204,7 @@ def _differences(context: CheckContext, service: NodeService) -> Problems:
         extensions = [one for one in own.extensions if one.name not in {other.name for other in central.extensions}]
         own = Customizations(extensions, [one for one in own.settings if one not in central.settings])
     problems = [*needs_mesh_write(context, own), *_overriding_spellings(service)]
+    problems += applied_settings.of_sidecar(merge_service(service, context.store.config_entries.get))
     if context.uses_acls and service.kind == "mesh-gateway" and service.service != "mesh-gateway":
         cause = "A token needs mesh:write to register a new mesh gateway that is not named mesh-gateway."
         problems.append(differs(cause, 'Add mesh = "write" to its token.'))
@@ -228,8 +230,8 @@ def _chains(context: CheckContext) -> list[tuple[str, str]]:
 
 async def _check_chain(context: CheckContext, name: str) -> Problems:
     request = DiscoveryChainRequest(datacenter=context.datacenter, name=name, evaluate_in_datacenter=context.datacenter)
-    await context.run(_read(context.store, discovery_chain.get.name, request))
-    return []
+    response = await context.run(_read(context.store, discovery_chain.get.name, request))
+    return [*applied_settings.of_chain(response.value[0])]
 
 
 DISCOVERY_CHAINS = ObjectKind(

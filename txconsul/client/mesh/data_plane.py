@@ -30,6 +30,7 @@ from txconsul.records.mesh.subscriptions import (
     DEFAULT_POLICY,
     HEARTBEAT_SECONDS,
     INSTANCES,
+    LEAF,
     PATH,
     SUBSCRIPTIONS_MAX,
     MeshSubscribeRequest,
@@ -173,6 +174,7 @@ class DataPlane:
         try:
             while True:
                 began, self._is_outdated = self.runtime.seconds(), False
+                leaves = self._leaves()
                 try:
                     await self._follow_stream()
                     continue
@@ -180,13 +182,18 @@ class DataPlane:
                     self._on_agent_responds(is_polling=True)
                     pause = UPGRADE_SECONDS
                 except ClientError as error:
-                    self._on_stream_error(error)
+                    # The agent judges a token by the certificates. Another thread may have asked for one too late.
+                    if not _refuses_token(error) or (leaves and leaves >= self._leaves()):
+                        self._on_stream_error(error)
                     failures = 1 if self.runtime.seconds() - began > RETRY.longest else failures + 1
                     pause = RETRY.pause(failures)
                 with suppress(_Interrupted), Scope(self.runtime) as self._waiting:
                     await self.runtime.sleep(0 if self._is_outdated and not self.is_polling else pause)
         finally:
             tidying.cancel()
+
+    def _leaves(self) -> set[MeshSubscription]:
+        return {key for key in [*self.subscriptions] if key.kind == LEAF}
 
     def _interrupt(self) -> None:
         """Let the stream be opened again, with the present subscriptions and token."""

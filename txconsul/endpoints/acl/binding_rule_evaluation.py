@@ -122,18 +122,18 @@ def _selector_matches(rule: ACLBindingRule, identity: LoginIdentity) -> bool:
         return False
 
 
-def apply_binding_rules(store: Store, method: str, identity: LoginIdentity, datacenter: str) -> ACLToken | None:
+def apply_binding_rules(store: Store, method: str, identity: LoginIdentity, datacenter: str) -> ACLToken | str:
     """
     A token with everything that the matching binding rules give.
 
     @param method: the auth method of the login.
-    @return: None if no rule matches.
+    @return: the reason, for the log, if they give nothing.
     @raise InvalidRequest: a rule binds something that is not valid.
     """
     templated, nodes, services = [], [], []
     links: dict[str, list[ACLLink]] = {ROLE: [], POLICY: []}
-    acl = store.acl_policies
-    for rule in store.acl_logins.rules(method)[1]:
+    acl, rules, missing = store.acl_policies, store.acl_logins.rules(method)[1], []
+    for rule in rules:
         if not _selector_matches(rule, identity):
             continue
         kind = rule.bind_type
@@ -147,11 +147,15 @@ def apply_binding_rules(store: Store, method: str, identity: LoginIdentity, data
             services.append(ACLServiceIdentity(service_name=_bind_name(rule, identity.variables, is_identity)))
         else:
             find = acl.role_by_name if kind == ROLE else acl.policy_by_name
-            record = find(_bind_name(rule, identity.variables, is_role))[1]
+            record = find(name := _bind_name(rule, identity.variables, is_role))[1]
             if record is not None:
                 links[kind].append(ACLLink(id=record.id))
+            else:
+                missing.append(f"binding rule {rule.id} names the {kind} {name}, which does not exist")
     if not any((templated, nodes, services, *links.values())):
-        return None
+        if missing or not rules:
+            return missing[0] if missing else "the method has no binding rules"
+        return f"the Selector of none of its {len(rules)} binding rules matches the claims"
     return ACLToken(
         service_identities=tuple(services) or None,
         node_identities=tuple(nodes) or None,

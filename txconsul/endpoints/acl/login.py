@@ -211,7 +211,10 @@ def token_for(
     if find_method(server, method.name).create_index != method.create_index:  # the rules are another method's now
         raise ACLNotFound(f"ACL not found: auth method {quote(method.name)} not found")
     token = apply_binding_rules(server.store, method.name, identity, server.status.datacenter)
-    if token is None:
+    if isinstance(token, str):
+        server.log.warn(
+            ("login", method.name), "A login is refused: method={method}: {why}", method=method.name, why=token
+        )
         raise PermissionDenied()
     if meta:
         description += f": {msgspec.json.encode(dict(sorted(meta.items()))).decode()}"

@@ -22,7 +22,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import NoCommit, Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl.write_permissions import WritePermissions
-from txconsul.errors import BadRequest, InvalidRequest, NotFound, PermissionDenied, several
+from txconsul.errors import BadRequest, InvalidRequest, NotFound, NotYetWritten, PermissionDenied, several
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import pack_time
 from txconsul.records.command import Command
@@ -94,12 +94,20 @@ def apply(
     if intention.source_peer:
         raise InvalidRequest("SourcePeer field is not supported on this endpoint. Use config entries instead")
     if not store.intentions.in_entries:
+        if Command.INTENTION not in store.tables.preserved:
+            raise NotYetWritten("Intentions cannot be written before the first leader has set the cluster up")
         raise InvalidRequest("Intentions are read only while being upgraded to config entries")
     if request.mutation is not None:
         raise InvalidRequest("Mutation field is internal only and must not be set via RPC")
-    permissions = WritePermissions(store, leader.pending, authorizer)
+    return _prepare(store, request, WritePermissions(store, leader.pending, authorizer), leader)
+
+
+def _prepare(
+    store: Store, request: IntentionRequest, permissions: WritePermissions, leader: LeaderContext
+) -> Steps[IntentionRequest | NoCommit]:
+    op, intention = _keeping_metadata(store, request.op, request.intention or Intention(), permissions)
     change: IntentionMutation | None
-    match request.op:
+    match op:
         case "create":
             change = _mutation_for_create(intention, permissions, leader)
         case "update":
@@ -112,7 +120,38 @@ def apply(
             raise InvalidRequest(f"Invalid Intention operation: {unknown}")
     if change is None:
         return NoCommit("")
-    return IntentionRequest(datacenter=request.datacenter, op=request.op, mutation=change)
+    return IntentionRequest(datacenter=request.datacenter, op=op, mutation=change)
+
+
+def _keeping_metadata(
+    store: Store, op: str, intention: Intention, permissions: WritePermissions
+) -> tuple[str, Intention]:
+    """
+    Turn a write by name into one by ID, if intentions of its destination have metadata.
+
+    Only entries whose sources all have IDs can store it. Every release of Consul and txconsul applies such a write.
+
+    @raise BadRequest: the intention has permissions, which such an entry cannot store.
+    """
+    entry = store.intentions.entry(intention.destination_name) if op in ("upsert", "delete") else None
+    if entry is None or intention.id:
+        return op, intention
+    sources = {source.name: source for source in entry.sources or () if source is not None}
+    own = sources.pop(intention.source_name, None)
+    keeps_own = op == "upsert" and own is not None and bool(intention.meta) and intention.meta == own.legacy_meta
+    if not (keeps_own or any(source.legacy_meta for source in sources.values())):
+        return op, intention
+    if op == "delete":
+        return op, replace(intention, id=own.legacy_id if own else "")
+    _require_write(intention, permissions)
+    if intention.permissions:
+        raise BadRequest(
+            f"Intentions for {quote(entry.name)} have their own metadata, which cannot be stored beside permissions."
+            " Write them all as one service-intentions entry, which has a Meta for all"
+        )
+    if own is None:
+        return "create", intention
+    return "update", replace(intention, id=own.legacy_id, meta=intention.meta or own.legacy_meta)
 
 
 def _require_write(intention: Intention, permissions: WritePermissions) -> None:

@@ -29,7 +29,7 @@ UNSTORED_CHANGE, OTHER_CLUSTER = "unstored-change", "other-cluster"
 REMOVED_AGENT, WRONG_ADDRESS = "removed-agent", "wrong-address"
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
-DUPLICATE_AGENT = "duplicate-agent"
+DUPLICATE_AGENT, OPEN_PERMISSIONS = "duplicate-agent", "open-permissions"
 #: The codes of an agent that the leader has not seen: at first, and after some time.
 AWAITED_AGENT, MISSING_AGENT = "awaited-agent", "missing-agent"
 #: Follows the name of a pool whose members fetch their keys from the servers.

@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, PROXY_DEFAULTS, entries_of_chain
+from txconsul.connect.chain_targets import missing_protocol_hint
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
@@ -209,7 +210,7 @@ def _check_chains(change: EntriesAfterChange) -> None:
     services |= chained
     chains = {service: _check_chain(change, service, service.lower() in touched) for service in services}
     for gateway in gateways:
-        _check_gateway(gateway, chains, strict=change.kind == "ingress-gateway")
+        _check_gateway(gateway, chains, change)
     # intentions without permissions are valid with every protocol, and most have none
     for entry in filter(has_permissions, intentions):
         protocol = (chains.get(entry.name) or _check_chain(change, entry.name, False)).protocol
@@ -242,8 +243,10 @@ def _check_chain(change: EntriesAfterChange, service: str, is_touched: bool) -> 
     return summary
 
 
-def _check_gateway(gateway: IngressGatewayConfigEntry, chains: dict[str, ChainSummary], strict: bool) -> None:
-    """@param strict: whether the gateway itself is written."""
+def _check_gateway(
+    gateway: IngressGatewayConfigEntry, chains: dict[str, ChainSummary], change: EntriesAfterChange
+) -> None:
+    strict = change.kind == gateway.KIND  # the gateway itself is written
     for listener in gateway.listeners or ():
         for service in listener.services or ():
             if service.name == "*":
@@ -251,9 +254,11 @@ def _check_gateway(gateway: IngressGatewayConfigEntry, chains: dict[str, ChainSu
             chain, protocol = chains[service.name], listener.protocol
             is_tolerated = protocol == "tcp" and not chain.is_routed and not strict
             if chain.protocol != protocol and not is_tolerated:
+                hint = missing_protocol_hint(change.read, service.name) if chain.protocol == "tcp" else ""
+                need = hint and f", which the ingress-gateway {quote(gateway.name)} needs"
                 raise InvalidRequest(
                     f"service {quote(service.name)} has protocol {quote(chain.protocol)},"
-                    f" which does not match defined listener protocol {quote(protocol)}"
+                    f" which does not match defined listener protocol {quote(protocol)}{hint}{need}"
                 )
 
 

@@ -23,7 +23,7 @@ from txconsul.records.config_entry.router import ServiceRouteDestination, Servic
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoveryRoute
 from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, string_matcher
 from txconsul.xds.builders.path_normalization import with_single_slash
-from txconsul.xds.envoy_protobuf import ROUTE, Message, duration
+from txconsul.xds.envoy_protobuf import ROUTE, Message, duration, typed
 from txconsul.xds.output import Output
 
 #: The total weight, in hundredths of a percent.
@@ -31,6 +31,10 @@ _WHOLE = 10_000
 ANY_PATH: Message = {"prefix": "/"}
 #: The timeout of routes behind the caller's proxy. Envoy's default would end requests before the caller's timeout.
 NO_TIMEOUT = duration(0)
+#: How often Envoy chooses again if a retry would go to an instance that has been tried. Then it takes that one.
+_HOST_CHOICES = 10
+#: Envoy's default limit of the requests to a cluster.
+_REQUESTS_MAX = 1024
 #: Envoy's default timeout of a request.
 _REQUEST_TIMEOUT = 15 * SECOND
 
@@ -174,8 +178,18 @@ def destination_options(destination: ServiceRouteDestination) -> Message:
         policy["retriable_status_codes"] = [*(destination.retry_on_status_codes or ())]
         if destination.num_retries:
             policy["num_retries"] = destination.num_retries
+        predicate = {"name": "envoy.retry_host_predicates.previous_hosts", "typed_config": typed("PreviousHosts")}
+        policy |= {"retry_host_predicate": [predicate], "host_selection_retry_max_attempts": _HOST_CHOICES}
         fields["retry_policy"] = policy
     return fields
+
+
+def retry_limits(chain: CompiledDiscoveryChain, limits: dict[str, int]) -> dict[str, int]:
+    """Return the threshold that lets all requests of a router be retried at once, not three; none without retries."""
+    routes = (chain.nodes or {})[chain.start_node].routes or ()
+    destinations = filter(None, (route.definition and route.definition.destination for route in routes))
+    has_retries = any("retry_policy" in destination_options(destination) for destination in destinations)
+    return {"max_retries": limits.get("max_requests", _REQUESTS_MAX)} if has_retries else {}
 
 
 def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModifiers | None) -> Message:

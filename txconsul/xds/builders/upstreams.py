@@ -36,7 +36,14 @@ from txconsul.xds.builders.custom_resources import add_custom_cluster, add_custo
 from txconsul.xds.builders.endpoints import Instances, add_endpoints
 from txconsul.xds.builders.filters import gateway_connection_manager, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.path_normalization import confined
-from txconsul.xds.builders.routes import NO_TIMEOUT, UpstreamRouting, add_route_configuration, any_host, routes_to
+from txconsul.xds.builders.routes import (
+    NO_TIMEOUT,
+    UpstreamRouting,
+    add_route_configuration,
+    any_host,
+    retry_limits,
+    routes_to,
+)
 from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.errors import BadSetting
@@ -199,6 +206,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
         out.unreachable(f"upstream {routing.name}: {upstream.unreachable}")
     for problem in missing_gateways(upstream):
         out.unreachable(problem)
+    retries = retry_limits(routing.chain, settings.limits)
     for node in (routing.chain.nodes or {}).values():
         resolver = node.resolver
         if resolver is None:
@@ -212,7 +220,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             members = {
                 f"{stat_names[number]}~to~{id}" if number else stat_names[0]: id for number, id in enumerate(ids)
             }
-            cluster = Cluster(name=name, connect_timeout=resolver.connect_timeout)
+            cluster = Cluster(name=name, connect_timeout=resolver.connect_timeout, limits=retries)
             policy = resolver.failover.policy
             if policy is not None and policy.regions and policy.mode != ORDER_BY_LOCALITY:
                 out.missing(f"the Regions of a failover policy have no effect without the Mode {ORDER_BY_LOCALITY}")
@@ -232,7 +240,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
                 protocol=routing.chain.protocol,
                 connect_timeout=resolver.connect_timeout,
                 tls=target.tls,
-                limits=settings.limits,
+                limits=settings.limits | retries,
                 outlier_detection=ejection | outlier_detection(settings),
                 load_balancer=node.load_balancer,
                 is_target=upstream.upstream.destination_type != PREPARED_QUERY,

@@ -96,6 +96,10 @@ def write(call: Call) -> None:
     if written is not True:
         raise Failed(f"Config entry not updated: {kind_and_name}")
     call.print(f"Config entry written: {kind_and_name}")
+    if entry.KIND == "service-intentions":
+        from txconsul.cli.commands.mesh.open_permissions import warn_of_open_permissions
+
+        warn_of_open_permissions(call, client, lambda one: entry.entry_name in ("*", one.destination_name))
     if getattr(entry, "mutual_tls_mode", "") == "permissive":
         call.print_error(f"WARNING: MutualTLSMode=permissive is insecure: {_INSECURE}.")
     elif getattr(entry, "allow_enabling_permissive_mutual_tls", False):

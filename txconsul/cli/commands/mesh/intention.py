@@ -84,12 +84,17 @@ def list_(call: Call) -> int:
       Lists all intentions by their precedence, the highest first. Exit status 2
       means that there are none.
     """
-    intentions = call.client().call("GET", _PATH, error_prefix="Failed to retrieve the intentions list").objects()
+    client = call.client()
+    intentions = client.call("GET", _PATH, error_prefix="Failed to retrieve the intentions list").objects()
     if not intentions:
         call.print_error("There are no intentions.")
         return 2
     rows = [[str(intention.get(column, "")) for column in _COLUMNS] for intention in intentions]
     call.print(table([["ID", "Source", "Action", "Destination", "Precedence"], *rows]))
+    if any(intention.get("Permissions") for intention in intentions):
+        from txconsul.cli.commands.mesh.open_permissions import warn_of_open_permissions
+
+        warn_of_open_permissions(call, client, lambda one: True)
     return 0
 
 

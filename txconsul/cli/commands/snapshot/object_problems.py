@@ -16,20 +16,32 @@ _NAMES_MAX = 5
 _PROGRESS_SECONDS = 2.0
 
 
-def warning_of_broken_objects(call: Call, name: str) -> str:
-    """Return the warning for after the restore of a snapshot file; empty if all its objects work."""
+def warnings_after_restore(call: Call, name: str, own_primary: str) -> list[str]:
+    """
+    Return the warnings for after the restore of a snapshot file; none if all its objects work.
+
+    @param own_primary: the target datacenter, if it has no other one as its primary.
+    """
     from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
+    from txconsul.leader.takeover import stored_role
 
     show = ProgressLines(call).show if call.writes_to_terminal else lambda kind, done, total: None
     try:
         with open_snapshot(name) as (_, state):
-            problems = problems_of_state(load_state(state, show), None, show)
+            problems = problems_of_state(store := load_state(state, show), None, show)
     except Exception as error:  # nothing here may prevent a restore; the servers may be of a later release
-        return f"Warning: the restored objects were not checked: {error}"
-    lines = [*format_problems([problem for problem in problems if problem.effect == FAILS])]
-    first = "Warning: the restored state has objects that do not work."
-    last = "'txconsul operator doctor' shows them until they are repaired."
-    return "\n".join([first, "", *lines, last]) if lines else ""
+        return [f"Warning: the restored objects were not checked: {error}"]
+    warnings = []
+    if lines := [*format_problems([problem for problem in problems if problem.effect == FAILS])]:
+        first = "Warning: the restored state has objects that do not work."
+        last = "'txconsul operator doctor' shows them until they are repaired."
+        warnings.append("\n".join([first, "", *lines, last]))
+    if own_primary and stored_role(store, own_primary) is False:
+        warnings.append(
+            "Warning: this is the snapshot of a secondary datacenter. Tokens and config entries can be written here"
+            f' only when all servers have primary_datacenter = "{own_primary}" in their configuration.'
+        )
+    return warnings
 
 
 class ProgressLines:

@@ -11,7 +11,7 @@ from typing import BinaryIO
 from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import datacenter_of, file_argument, verify_snapshot
-from txconsul.cli.commands.snapshot.object_problems import warning_of_broken_objects
+from txconsul.cli.commands.snapshot.object_problems import warnings_after_restore
 from txconsul.cli.files import replace_file, sync_folder
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
@@ -146,39 +146,41 @@ def restore(call: Call) -> None:
           $ txconsul snapshot restore monday.snap
     """
     name = file_argument(call)
-    client, warning = call.client(), ""
+    client, warnings = call.client(), []
     try:
         with open(os.fsencode(name), "rb") as file:
             headers = {"Content-Type": "application/octet-stream"}
             status = os.fstat(file.fileno())
             if stat.S_ISREG(status.st_mode):  # a pipe is sent in chunks
                 headers["Content-Length"] = str(status.st_size)
-                _warn_if_foreign(call, client, datacenter_of(name))
+                settings = _agent_settings(client) if (origin := datacenter_of(name)) else {}
+                target = str(call.flags["datacenter"] or settings.get("Datacenter", ""))
+                _warn_if_foreign(call, origin, target)
                 # Before the restore, so that a script can read the restored catalog before the agents change it.
                 if sys.platform != "win32":  # a server's code does not run there
-                    warning = warning_of_broken_objects(call, name)
+                    is_primary = settings.get("PrimaryDatacenter") == target
+                    warnings = warnings_after_restore(call, name, target if is_primary else "")
             error_prefix = "Error restoring snapshot"
             client.call("PUT", "/v1/snapshot", body=_chunks(file), headers=headers, error_prefix=error_prefix).read()
     except OSError as error:
         raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
     call.print("Restored snapshot")
-    if warning:
+    for warning in warnings:
         call.print_error(warning)
 
 
-def _warn_if_foreign(call: Call, client: APIClient, origin: str) -> None:
-    """Warn if the snapshot is from another datacenter. The leader also logs that."""
-    if not origin:
-        return
+def _agent_settings(client: APIClient) -> dict[str, object]:
     try:
-        target = call.flags["datacenter"] or _object_field(client.call("GET", "/v1/agent/self").json(), "Config").get(
-            "Datacenter"
-        )
+        return _object_field(client.call("GET", "/v1/agent/self").json(), "Config")
     except Failed:  # the token may lack agent:read
-        return
-    if target and str(target).lower() != origin.lower():
+        return {}
+
+
+def _warn_if_foreign(call: Call, origin: str, target: str) -> None:
+    """Warn if the snapshot is from another datacenter. The leader also logs that."""
+    if origin and target and target.lower() != origin.lower():
         call.print_error(
-            f"Warning: this snapshot is from datacenter {go_quoted(origin)}, not from {go_quoted(str(target))}."
+            f"Warning: this snapshot is from datacenter {go_quoted(origin)}, not from {go_quoted(target)}."
             " It brings the nodes, services, keys and certificate authority of that datacenter."
         )
 

@@ -164,6 +164,13 @@ WARNINGS: Mapping[str, WarningWords] = {
         "it. The log there has the disk's error.",
         "Make space in the data directory, or repair its disk. The agent then stores the change within 30 seconds.",
     ),
+    codes.OPEN_PERMISSIONS: WarningWords(
+        "Intentions at {} allow more than their permissions",
+        "An intention has permissions for a caller whom a wildcard denies. Requests that match none of them get the "
+        "default policy of {}, which allows them.",
+        "txconsul intention list names them. End their permissions with a deny for the PathPrefix /, or set "
+        "default_intention_policy to deny.",
+    ),
     codes.LOST_SOCKET: WarningWords(
         "A Unix socket of {} was deleted",
         "The file of a Unix socket at which {} listens was deleted, so no client can connect there. The log there "

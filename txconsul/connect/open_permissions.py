@@ -1,0 +1,49 @@
+"""
+Finds intentions whose permissions let more requests pass than a wildcard's deny makes people expect.
+
+A request that matches no permission gets the default policy, and not the action of a less specific intention.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from txconsul.records.mesh.intentions import ANY, Intention, IntentionPermission
+from txconsul.steps import Steps
+
+_STEP_INTENTIONS = 200
+CURE = 'To deny them, end the permissions with { Action = "deny", HTTP { PathPrefix = "/" } }.'
+
+
+def open_permissions(intentions: Iterable[Intention]) -> list[Intention]:
+    """Return the intentions whose unmatched requests a default of C{allow} lets pass, although a wildcard denies."""
+    by_names = {(one.source_peer, one.source_name, one.destination_name): one for one in intentions}
+
+    def is_denied_otherwise(peer: str, source: str, destination: str) -> bool:
+        others = [(peer, name, to) for to in (destination, ANY) for name in (source, ANY)]
+        found = [by_names[key] for key in others if key in by_names and key != (peer, source, destination)]
+        return bool(found) and found[0].action == "deny"
+
+    return [
+        one
+        for names, one in by_names.items()
+        if one.permissions and not any(map(_matches_all, one.permissions)) and is_denied_otherwise(*names)
+    ]
+
+
+def open_permissions_in_steps(intentions: Iterable[Intention]) -> Steps[list[Intention]]:
+    """Return the same as L{open_permissions}, for intentions that may be many."""
+    relevant = []
+    for count, one in enumerate(intentions, 1):
+        if one.permissions or ANY in (one.source_name, one.destination_name):
+            relevant.append(one)
+        if not count % _STEP_INTENTIONS:
+            yield
+    return open_permissions(relevant)
+
+
+def _matches_all(permission: IntentionPermission | None) -> bool:
+    http = permission and permission.http
+    if permission is None or http is None or http.methods or http.header or permission.jwt:
+        return False
+    return http.path_prefix == "/" or http.path_regex in (".*", "/.*")
