@@ -342,6 +342,17 @@ class PersistenceTests(RegistrationTestCase):
         self.assertEqual(self.agent.local.services["web"].token, "secret")
         self.assertIn("_service_maintenance:web", self.agent.registrations.checks())
 
+    def test_newTags(self) -> None:
+        """Changed tags that may be overridden count as new over a restart, until the catalog has had them."""
+        for tag in ("standby", "primary"):
+            self.register("db", tags=(tag,), enable_tag_override=True)
+        local = self.started().local
+        self.assertTrue(local.services["db"].has_new_tags)
+        local.tags_synced(local.services["db"])
+        self.agent = self.started()
+        self.register("db", tags=("primary",), enable_tag_override=True)
+        self.assertFalse(self.agent.local.services["db"].has_new_tags)
+
     def test_firstStatus(self) -> None:
         """The initial status of a TTL check is also restored, until its TTL has passed."""
         self.register("web", self.ttl("beat", 600, status=PASSING))

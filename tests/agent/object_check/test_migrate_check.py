@@ -312,6 +312,12 @@ class CheckTests(SynchronousTestCase):
             self.assert_findings(archive, expected, f"-config-dir={folder}")
         self.assertEqual([path.name for path in folder.iterdir()], ["a.hcl"])
 
+    def test_unreadableRecord(self):
+        """The error names the record that cannot be read."""
+        archive = State().archive(pack(int(Command.KVS)) + pack({"Key": "shop/colour", "Flags": "many"}))
+        (finding,) = json.loads(invoke("migrate", "check", "-format=json", self.save(archive)).out)["Findings"]
+        self.assertIn('in a record of the type kvs, "shop/colour"', finding["Cause"])
+
     def test_bootstrapMode(self):
         """Both settings for it are named if there are several servers."""
         archive = State().service("consul").archive()

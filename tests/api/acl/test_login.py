@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import patch
 
 from tests.api.acl.guarded_api import ACLTestCase
 from tests.providers.sample_plugins import Believing
+from txconsul.net.throttled_log import ThrottledLog
 
 
 class LoginTests(ACLTestCase):
@@ -29,6 +31,19 @@ class LoginTests(ACLTestCase):
     def login(self, who: str, **more: Any) -> tuple[int, Any]:
         """Log in."""
         return self.it.say("POST", "/v1/acl/login", {"AuthMethod": "m", "BearerToken": who, **more}, "")
+
+    def test_reasonInLog(self) -> None:
+        """Only the log says why the binding rules give nothing."""
+        for rule, reason in (
+            (None, "has no binding rules"),
+            ({"Selector": "serviceaccount.name == other"}, "Selector of none of its 1 binding rules"),
+            ({}, "names the role absent, which does not exist"),
+        ):
+            if rule is not None:
+                self.bind(BindType="role", BindName="absent", **rule)
+            with patch.object(ThrottledLog, "warn") as warn:
+                self.assertEqual(self.login("web"), (403, "Permission denied"))
+            self.assertIn(reason, warn.call_args.kwargs["why"])
 
     def test_bound(self) -> None:
         """A login gets a token with the links of its binding rules, which expires after the method's maximum time."""
