@@ -48,7 +48,7 @@ class LeavingTests(ProcessTestCase):
         (member,) = self.ask("GET", "/v1/agent/members").json()
         self.assertEqual((member["Name"], member["Port"], member["Status"]), ("one", 8301, 1))
         own = self.ask("GET", "/v1/agent/self").json()
-        self.assertEqual(own["Member"], member)
+        self.assertEqual({**own["Member"], "Tags": {}}, {**member, "Tags": {}})  # a new leader still changes its tags
         self.assertEqual(own["Stats"]["serf_lan"]["members"], "1")
         self.assertEqual(
             set(own["Stats"]), {"agent", "build", "consul", "raft", "runtime", "serf_lan", "serf_wan", "transports"}

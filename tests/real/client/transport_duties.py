@@ -199,7 +199,9 @@ async def pushProducer(way):
 @duty(SIZE + len("hello"))
 async def pullProducer(way):
     ours, theirs = await way.greeted()
-    FileSender().beginFileTransfer(BytesIO(bytes(SIZE)), ours.transport)
+    sender = FileSender()
+    sender.CHUNK_SIZE = len(PIECE)  # Twisted's ssl: collects smaller writes, and may drop the last ones at a close
+    sender.beginFileTransfer(BytesIO(bytes(SIZE)), ours.transport)
     await closed(ours, theirs)
     return len(theirs.data)
 
