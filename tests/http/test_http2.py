@@ -14,6 +14,7 @@ from hpack import Encoder
 from twisted.internet.defer import Deferred
 
 from tests.http.connected import Case, Transport
+from tests.http.http2_frames import frame
 from txconsul.errors import PeerMisbehaved
 from txconsul.http import http2_connection, http2_memory
 from txconsul.http.connection_time_limits import TimeLimits
@@ -22,10 +23,6 @@ from txconsul.http2.errors import ErrorCode
 from txconsul.http2.header_compression import HeaderDecoder, encode_headers
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.operator import entrances
-
-
-def frame(kind: int, flags: int, number: int, payload: bytes = b"") -> bytes:
-    return len(payload).to_bytes(3) + bytes((kind, flags)) + number.to_bytes(4) + payload
 
 
 class Client:

@@ -10,8 +10,7 @@ from twisted.internet.defer import Deferred
 
 from tests import seeds
 from tests.http.connected import Case, Transport
-from tests.http.test_http2 import frame
-from tests.http.test_http2_violations import DATA, END, RESET, SETTINGS, WINDOW, head, number
+from tests.http.http2_frames import DATA, END, RESET, SETTINGS, WINDOW, frame, head, number
 from txconsul.http import http2_memory
 from txconsul.http.http2_connection import HTTP2Connection
 from txconsul.http.response import BodySource, HTTPResponse

@@ -2,38 +2,38 @@
 
 from __future__ import annotations
 
-import struct
-
 from twisted.internet.address import IPv4Address
 from twisted.internet.defer import Deferred
 
 from tests.http.connected import Case, Transport
-from tests.http.test_http2 import frame
+from tests.http.http2_frames import (
+    CONTINUATION,
+    DATA,
+    END,
+    FIELDS,
+    GOAWAY,
+    HAS_PRIORITY,
+    HEADERS,
+    PADDED,
+    PING,
+    PRIORITY,
+    PUSH,
+    RESET,
+    SETTINGS,
+    WHOLE_HEAD,
+    WINDOW,
+    frame,
+    head,
+    number,
+    setting,
+)
 from txconsul.grpc.server import GRPCServer
 from txconsul.http.http2_connection import HTTP2Connection
 from txconsul.http2.errors import ErrorCode
 from txconsul.http2.frames import NUMBER_MAX, PREFACE
-from txconsul.http2.header_compression import encode_headers
 from txconsul.net.throttled_log import ThrottledLog
 
-DATA, HEADERS, PRIORITY, RESET, SETTINGS, PUSH, PING, GOAWAY, WINDOW, CONTINUATION = range(10)
-END, WHOLE_HEAD, PADDED, HAS_PRIORITY = 1, 4, 8, 32
 PROTOCOL, FLOW, CLOSED, SIZE = (ErrorCode(number) for number in (1, 3, 5, 6))
-FIELDS = [(":method", "POST"), (":scheme", "https"), (":path", "/wait"), (":authority", "a")]
-
-
-def number(value):
-    return value.to_bytes(4)
-
-
-def head(stream=1, flags=0, fields=FIELDS):
-    return frame(HEADERS, WHOLE_HEAD | flags, stream, encode_headers(fields))
-
-
-def setting(name, value):
-    return frame(SETTINGS, 0, 0, struct.pack(">HI", name, value))
-
-
 OPEN, WHOLE, CANCEL = head(), head(1, END), frame(RESET, 0, 1, number(8))
 TRAILERS = head(1, END, [("a", "b")])
 #: By the RFC's section: the frames, and the errors for them by stream. Stream 0 is the connection.

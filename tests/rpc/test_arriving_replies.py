@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from tests.rpc.test_frames import FrameCase
-from tests.rpc.wire import PEER
+from tests.rpc.wire import PEER, WireCase
 from txconsul.rpc import arriving_replies
 from txconsul.rpc.arriving_replies import ArrivingReplies
+from txconsul.rpc.frame_server import serve_frames
 from txconsul.rpc.link import PendingCall
 
 MIB = 1 << 20
 BODY = b"\xdb" + (2 * MIB).to_bytes(4) + bytes(2 * MIB)
 
 
-class ArrivingTests(FrameCase):
+class ArrivingTests(WireCase):
     def setUp(self):
         super().setUp()
+        serve_frames(self.calling, self.port)
         self.patch(arriving_replies, "ARRIVING_BYTES_MAX", MIB)
         self.patch(arriving_replies, "CONTINUING_MAX", 1)
         self.most, add = 0, ArrivingReplies.add

@@ -125,7 +125,7 @@ def json_value(settings: HTTPSettings, value: object, pretty: bool, head: bytes 
     return HTTPResponse(200, head, data) if isinstance(data, bytes) else _in_parts(head, data, value)
 
 
-def _in_parts(head: bytes, parts: Iterator[bytes], value: object) -> HTTPResponse:
+def _in_parts(head: bytes, parts: Iterator[Any], value: object) -> HTTPResponse:
     """Return a response that keeps a value in memory until its last part is made."""
     while type(value) in (tuple, list) and len(value) == 1:  # type: ignore[arg-type]  # only its item may be shared
         (value,) = value  # type: ignore[misc]

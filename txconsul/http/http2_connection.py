@@ -423,7 +423,8 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
             stream.resumeProducing()
 
     def _dequeue(self, stream: RequestStream) -> None:
-        for queue in (self._short, self._ready, self._blocked, *self._repeated):
+        queues: tuple[dict[RequestStream, Any], ...] = (self._short, self._ready, self._blocked, *self._repeated)
+        for queue in queues:
             if queue:
                 queue.pop(stream, None)
 

@@ -273,9 +273,9 @@ class Reporter:
         """Return a warning at the leader if permissions let unmatched requests pass a wildcard's deny."""
         server = self._server
         policy = self._configuration.default_intention_policy or self._configuration.acl.default_policy
-        if server is None or not server.consensus.is_leader or policy != "allow":
+        if server is None or not server.status.is_leader or policy != "allow":
             return ()
-        from txconsul.connect.open_permissions import open_permissions_in_steps  # client agents do not need it
+        from txconsul.records.mesh.open_permissions import open_permissions_in_steps  # client agents do not need it
 
         found = await server.slices.queue(open_permissions_in_steps(server.store.intentions.each()))
         return (OPEN_PERMISSIONS,) * bool(found)

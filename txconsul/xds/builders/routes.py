@@ -187,7 +187,7 @@ def destination_options(destination: ServiceRouteDestination) -> Message:
 def retry_limits(chain: CompiledDiscoveryChain, limits: dict[str, int]) -> dict[str, int]:
     """Return the threshold that lets all requests of a router be retried at once, not three; none without retries."""
     routes = (chain.nodes or {})[chain.start_node].routes or ()
-    destinations = filter(None, (route.definition and route.definition.destination for route in routes))
+    destinations = filter(None, [route.definition.destination for route in routes if route.definition])
     has_retries = any("retry_policy" in destination_options(destination) for destination in destinations)
     return {"max_retries": limits.get("max_requests", _REQUESTS_MAX)} if has_retries else {}
 

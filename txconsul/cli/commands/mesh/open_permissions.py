@@ -8,8 +8,8 @@ from contextlib import suppress
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.command_call import Call
 from txconsul.codec.json import from_json
-from txconsul.connect.open_permissions import CURE, open_permissions
 from txconsul.records.mesh.intentions import Intention
+from txconsul.records.mesh.open_permissions import CURE, open_permissions
 
 #: The most intentions that the warning names.
 _NAMES_MAX = 5

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from txconsul.records.mesh.intentions import ANY, Intention, IntentionPermission
+from txconsul.records.config_entry.intentions import IntentionPermission
+from txconsul.records.mesh.intentions import ANY, Intention
 from txconsul.steps import Steps
 
 _STEP_INTENTIONS = 200
@@ -43,7 +44,7 @@ def open_permissions_in_steps(intentions: Iterable[Intention]) -> Steps[list[Int
 
 
 def _matches_all(permission: IntentionPermission | None) -> bool:
-    http = permission and permission.http
+    http = None if permission is None else permission.http
     if permission is None or http is None or http.methods or http.header or permission.jwt:
         return False
     return http.path_prefix == "/" or http.path_regex in (".*", "/.*")
