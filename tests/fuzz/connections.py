@@ -138,7 +138,14 @@ def _read_https(data: bytes) -> None:
     usage = factory.http2_usage[_PEER.host]
     _receive(protocol, clock, PREFACE + _http2_frames(data.replace(b"/raise", b"").replace(b"/nonsense", b"")))
     clock.advance(0)
-    assert not (factory.connections or factory.http2_usage or usage.held or usage.streams or factory.rules.held)
+    assert not (
+        factory.connections
+        or factory.http2_usage
+        or usage.held
+        or usage.of_sources
+        or usage.streams
+        or factory.rules.held
+    )
 
 
 def _https_seeds() -> list[bytes]:

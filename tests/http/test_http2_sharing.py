@@ -141,6 +141,15 @@ class SharingTests(Case):
         self.run_until_ended(link, [link.ask("/100000", method="PUT")], 20)
         self.assertEqual(self.calls, 2)
 
+    def test_hugeDownload(self):
+        """A response that is larger than the limit is sent, and other requests are served meanwhile."""
+        link = Link(self, 1 << 20)
+        huge, short = link.ask(f"/{2 * LIMIT}"), link.ask("/10")
+        for _ in range(5):
+            link.tick()
+        self.assertEqual((link.sizes[short], link.ended), (10, {short}))
+        self.assertGreater(link.sizes[huge], 0)
+
     def test_suspendedNeighbour(self):
         """A program that reads nothing leaves room for another one at its address."""
         suspended, other = Link(self, 0), Link(self, 1 << 20)

@@ -466,11 +466,14 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         @param may_wait: whether the response can be made again.
         @return: None; or if there is no room, a Deferred that fires when room is reserved for making it again.
         """
+        if not may_wait:
+            self._hold(stream, source.value_bytes + source.own_bytes)
+            return None
         reserved = 0 if stream.source is None else stream.source.own_bytes
         self._set_source(stream, None)
         size = self._memory.cost(source)
         waiting = self._repeated[size > LARGE_BYTES]
-        if may_wait and size > reserved and ((waiting and not reserved) or not self._memory.has_room(size)):
+        if size > reserved and ((waiting and not reserved) or not self._memory.has_room(size)):
             waiting[stream] = size, (room := Deferred[None]())
             self.wait_for_turn()
             return room

@@ -25,10 +25,15 @@ _LARGE_SHARE, _SMALL_SHARE = 3 / 4, 7 / 8
 
 
 class StreamUsage:
-    """What the streams of a connection or of an address hold. The source of several responses counts once."""
+    """
+    What the streams of a connection or of an address hold.
+
+    @ivar of_sources: the bytes of the responses that could wait for room. The source of several counts once.
+    @ivar held: all other bytes.
+    """
 
     def __init__(self) -> None:
-        self.connections = self.streams = self.held = 0
+        self.connections = self.streams = self.held = self.of_sources = 0
         #: By the identity of each source's value: the number of its responses, and the bytes that were counted.
         self._sources: dict[int, tuple[int, int]] = {}
 
@@ -38,14 +43,14 @@ class StreamUsage:
 
     def add(self, source: BodySource) -> None:
         """Count a response. Keep its source until L{remove}."""
-        self.held += self.cost(source)
+        self.of_sources += self.cost(source)
         count, size = self._sources.get(id(source.value), (0, source.value_bytes))
         self._sources[id(source.value)] = count + 1, size
 
     def remove(self, source: BodySource) -> None:
         """Stop counting a response."""
         count, size = self._sources.pop(id(source.value))
-        self.held -= source.own_bytes + (size if count == 1 else 0)
+        self.of_sources -= source.own_bytes + (size if count == 1 else 0)
         if count > 1:
             self._sources[id(source.value)] = count - 1, size
 
@@ -93,16 +98,21 @@ class ConnectionMemory:
 
     def has_room(self, size: int) -> bool:
         """Return whether a response may hold so many bytes. The only one of a connection may, as with HTTP/1.1."""
-        return not self._own.has_sources or self._fits(size, _LARGE_SHARE if size > LARGE_BYTES else _SMALL_SHARE)
+        share = _LARGE_SHARE if size > LARGE_BYTES else _SMALL_SHARE
+        return not self._own.has_sources or all(
+            usage.held + usage.of_sources + size <= share * limit for usage, limit in self._limits()
+        )
 
     @property
     def is_exceeded(self) -> bool:
-        """Whether the connection or its address holds more than its limit."""
-        return not self._fits(0, 1)
+        """Whether more is held than a limit allows. One huge download does not make other requests fail."""
+        for usage, limit in self._limits():
+            if usage.held + min(usage.of_sources, _SMALL_SHARE * limit) > limit:
+                return True
+        return False
 
-    def _fits(self, size: int, share: float) -> bool:
-        connections_max = self._server.connections_per_client_max
-        return self._own.held + size <= share * HELD_BYTES_MAX and (
-            connections_max <= 0
-            or self.address.held + size <= share * max(connections_max * ADDRESS_BYTES, HELD_BYTES_MAX)
-        )
+    def _limits(self) -> tuple[tuple[StreamUsage, int], ...]:
+        own, connections_max = (self._own, HELD_BYTES_MAX), self._server.connections_per_client_max
+        if connections_max <= 0:
+            return (own,)
+        return own, (self.address, max(connections_max * ADDRESS_BYTES, HELD_BYTES_MAX))
