@@ -106,10 +106,7 @@ class ConnectionMemory:
     @property
     def is_exceeded(self) -> bool:
         """Whether more is held than a limit allows. One huge download does not make other requests fail."""
-        for usage, limit in self._limits():
-            if usage.held + min(usage.of_sources, _SMALL_SHARE * limit) > limit:
-                return True
-        return False
+        return any(usage.held + min(usage.of_sources, _SMALL_SHARE * limit) > limit for usage, limit in self._limits())
 
     def _limits(self) -> tuple[tuple[StreamUsage, int], ...]:
         own, connections_max = (self._own, HELD_BYTES_MAX), self._server.connections_per_client_max
