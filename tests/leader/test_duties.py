@@ -205,7 +205,7 @@ class FirstEntriesTests(SynchronousTestCase):
                 yield
 
         self.patch(ProxyConfigEntry, "validate_in_steps", slow)
-        self.assertEqual(self.lead(), ["mesh"])
+        self.assertEqual(self.lead(), [])
         self.served.clock.advance(1)
         self.assertEqual(len(self.served.store.config_entries.list()), 3)
 

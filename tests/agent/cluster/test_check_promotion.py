@@ -125,6 +125,8 @@ class PromotionCheckTests(LoggingTestCase):
         """A primary that has lost its disk is no obstacle. The age of the replication survives a restart."""
         self.federate(acl=acl(enable_token_replication=True))
         primary, secondary = self.cluster["server1"], self.cluster["dc2-server1"]
+        primary.ask("PUT", "/v1/acl/role", '{"Name": "only-copy"}', {"X-Consul-Token": ROOT})
+        self.cluster.advance(2)  # with nothing to lose, the secondary would follow the new primary
         primary.kill()
         primary.rebuild(primary.node_id)
         primary.start()

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-from io import BytesIO
-from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.agent.cluster.connected import Connected
 from tests.agent.doctor.faults import ACL, ROOT
 from tests.cli.invoking import invoke
-from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.testing import MemoryCluster
 
 EXACT = "/v1/connect/intentions/exact?source={}&destination=db"
@@ -32,12 +30,7 @@ class ClusterTestCase(SynchronousTestCase):
         return response
 
     def command(self, *words, stdin=b""):
-        def transport(request):
-            response = self.agent.ask(request.method, request.target, request.body or b"", request.headers)
-            return APIResponse(response.status, response.headers, BytesIO(response.body))
-
-        agent = SimpleNamespace(connect=lambda settings: APIClient(settings, transport))
-        return invoke(*words, agent=agent, stdin=stdin)
+        return invoke(*words, agent=Connected(self.agent), stdin=stdin)
 
 
 class IntentionTests(ClusterTestCase):

@@ -8,6 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking
+from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 
 PATH = "/v1/connect/intentions"
@@ -78,6 +79,7 @@ class IntentionTests(SynchronousTestCase):
     def test_notYet(self) -> None:
         """Before the migration from Consul 1.8, intentions cannot be written."""
         self.asking.served.store.tables.metadata.remove("intention-format")
+        self.asking.served.store.tables.preserved[Command.INTENTION] = []
         status, text = self.ask("PUT", f"{PATH}/exact?source=a&destination=b", {"Action": "allow"})
         self.assertEqual((status, text), (500, "Intentions are read only while being upgraded to config entries"))
 

@@ -33,14 +33,14 @@ _VARIABLES = {
 )
 def run(call: Call) -> int:
     """
-    Usage: txconsul connect uvicorn -service NAME [options] -- APP [uvicorn's options]
+    Usage: txconsul connect uvicorn -service NAME [options] -- APP [ARGS]
 
       Runs an application under uvicorn as a service of the mesh, without a proxy.
       It accepts mutual TLS, and each request must be allowed by the intentions.
       The instance is registered while it runs. The token needs service:write for
       the service. All after "--" is uvicorn's own command line:
 
-          $ txconsul connect uvicorn -service web -- main:app --host 0.0.0.0 --port 8443
+          $ txconsul connect uvicorn -service web -- main:app --host 0.0.0.0
 
       For a WSGI application, such as one of Flask, add --interface wsgi.
     """
