@@ -108,6 +108,7 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
             self._open_streams.remove(self)
             self._heartbeat.close()
             self._stop_watching()
+            del self._stop_watching  # it refers to this object, and frozen cycles are never freed
             self._unsent.clear()
             self._start_queries()  # this only ends them now
             self._send(b"")
