@@ -18,11 +18,11 @@ class SourceTests(SynchronousTestCase):
         row = {"Name": "x" * 200}
         for value in (["x" * 400_000] * 5, [row] * 5000, {str(number): row for number in range(5000)}):
             response = json_value(SETTINGS, value, False)
-            source = Compressor(Budget(1 << 20)).compress(response).source
+            source = Compressor(Budget(1 << 20)).compress(response).source()
             self.assertIs(source.value, value)
             self.assertTrue(0.5 < source.value_bytes / sum(map(len, response.body)) < 2, source.value_bytes)
 
     def test_sharedItem(self):
         """Responses whose lists have the same only item have the same source."""
         item = {"Value": b"x" * 100_000}
-        self.assertIs(json_value(SETTINGS, [item], False).source.value, item)
+        self.assertIs(json_value(SETTINGS, [item], False).source().value, item)

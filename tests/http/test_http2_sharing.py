@@ -97,7 +97,7 @@ class SharingTests(Case):
         if (size := int(request.target[1:])) < 1000:
             return HTTPResponse(200, b"", bytes(size))
         self.values.add(value := Value(size))
-        return HTTPResponse(200, b"", value.pieces(), source=BodySource(value, size))
+        return HTTPResponse(200, b"", value.pieces(), source=lambda: BodySource(value, size))
 
     def run_until_ended(self, link, streams, ticks, seconds=0.1):
         for _ in range(ticks):

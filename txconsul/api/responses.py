@@ -127,9 +127,17 @@ def json_value(settings: HTTPSettings, value: object, pretty: bool, head: bytes 
 
 def _in_parts(head: bytes, parts: Iterator[Any], value: object) -> HTTPResponse:
     """Return a response that keeps a value in memory until its last part is made."""
-    while type(value) in (tuple, list) and len(value) == 1:  # type: ignore[arg-type]  # only its item may be shared
-        (value,) = value  # type: ignore[misc]
-    return HTTPResponse(200, head, parts, source=BodySource(value, weigh_whole(value), _PARTS_BYTES))
+    return HTTPResponse(200, head, parts, source=partial(_source_of, value))
+
+
+def _source_of(value: Any) -> BodySource:
+    while type(value) in (tuple, list) and len(value) == 1:  # only its item may be shared
+        (value,) = value
+    return BodySource(value, weigh_whole(value), _PARTS_BYTES)
+
+
+def _with_gzip(source: Callable[[], BodySource]) -> BodySource:
+    return replace(source(), own_bytes=_PARTS_BYTES + _GZIP_BYTES)
 
 
 def json_body(settings: HTTPSettings, value: object, pretty: bool, is_short: bool = False) -> bytes | Iterator[bytes]:
@@ -309,12 +317,12 @@ class Compressor:
         if type(body) is not bytes:
             if JSON not in response.head:  # an archive, which is already compressed
                 return response
-            source = response.source and replace(response.source, own_bytes=_PARTS_BYTES + _GZIP_BYTES)
+            source = None if response.source is None else partial(_with_gzip, response.source)
             return HTTPResponse(response.status, response.head + GZIP, _compress(body), source=source)
         if len(body) < GZIP_BYTES_MIN:
             return response
         if len(body) > CACHED_GZIP_BYTES_MAX:
-            source = BodySource(body, len(body), _GZIP_BYTES)
+            source = partial(BodySource, body, len(body), _GZIP_BYTES)
             return HTTPResponse(response.status, response.head + GZIP, _compress(slices(body)), source=source)
         if (data := self._cache.get(body)) is None:
             data = b"".join(_compress((body,)))

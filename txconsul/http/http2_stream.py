@@ -76,7 +76,7 @@ class RequestStream(HTTP2Stream):
     def _keep_or_repeat(self, response: object, request: Request) -> Any:
         if not isinstance(response, HTTPResponse) or not self.is_open:
             return response
-        body, source = response.body, response.source
+        body, source = response.body, None if response.source is None else response.source()
         if type(body) is bytes and len(body) > WHOLE_STREAM_BODY_BYTES_MAX:
             source = BodySource(body, len(body))
         if (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from typing import Any
 
@@ -39,7 +39,7 @@ class HTTPResponse(Struct):
         bytes, the connection is aborted, so that the client notices.
     @ivar length: the total bytes of an iterator, if known; else the body is chunked.
     @ivar close: close the connection after this response.
-    @ivar source: of an iterator whose parts are made from a value in memory.
+    @ivar source: returns the source of an iterator whose parts are made from a value in memory. Only HTTP/2 asks.
     """
 
     status: int
@@ -47,7 +47,7 @@ class HTTPResponse(Struct):
     body: bytes | Iterator[Any] = b""
     length: int | None = None
     close: bool = False
-    source: BodySource | None = None
+    source: Callable[[], BodySource] | None = None
 
 
 def reason_phrase(status: int) -> str:
