@@ -40,7 +40,7 @@ def seeds(search: str, number: int) -> list[int]:
 
 
 def long_search(test: Test) -> Test:
-    """Decorate a test that cannot do with a sample: it needs at least C{TXCONSUL_TRIES=1}."""
+    """Decorate a test that cannot do with a sample, or takes too long for each change. It needs C{TXCONSUL_TRIES=1}."""
     test.suite = "searches"  # type: ignore[attr-defined]
     if _FACTOR < 1:
         test.skip = "a long search: set TXCONSUL_TRIES=1"  # type: ignore[attr-defined]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import slow, tries
+from tests import long_search, slow, tries
 from tests.api.asking import settings
 from tests.memory import scenarios
 from tests.memory.leak_search import find_leaks, running
@@ -41,6 +41,7 @@ class LeakTests(SynchronousTestCase):
         """Client agents, servers and datacenters come and go."""
         self.check(scenarios.AGENTS, 1, 3)
 
+    @long_search
     def test_secured(self) -> None:
         """The same happens in a secured cluster."""
         self.check(scenarios.SECURED, 1, 3)

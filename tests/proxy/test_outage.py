@@ -6,7 +6,7 @@ from random import Random
 
 from twisted.internet.protocol import Factory, Protocol
 
-from tests import slow
+from tests import long_search, slow
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.proxy.listeners import REFRESH_SECONDS
@@ -43,6 +43,7 @@ class PreparedQueryTests(MeshTestCase):
         self.cluster.advance(3)
         return self.reached
 
+    @long_search
     def test_ownTokens(self):
         """Each proxy reaches the last known instance, also if the agent polls with another token or not at all."""
         self.start(acl=ACL)

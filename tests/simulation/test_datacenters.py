@@ -42,6 +42,7 @@ class DatacentersTests(SynchronousTestCase):
         """Federations with random faults."""
         self.assertHolds(seeds("datacenters", 4))
 
+    @long_search
     def test_moreSeeds(self) -> None:
         """Worlds that once failed in rare ways. Each starts a federation of its own, which takes seconds."""
         self.assertHolds(failed_seeds("more-datacenters"))

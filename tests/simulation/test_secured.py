@@ -32,7 +32,7 @@ class SecuredTests(SynchronousTestCase):
             self.assertGreater(small.checked[rule], 5, rule)
         self.assertGreater(small.checked["refusals"], 0)
 
-    @slow
+    @long_search
     def test_failedSeeds(self):
         """The worlds that once found a fault."""
         self.assertHolds(failed_seeds("secured"))

@@ -36,7 +36,7 @@ def with_wrong_years(case, *years):
 class YearsTests(SynchronousTestCase):
     """No rule is violated."""
 
-    @slow
+    @long_search
     def test_eachRoot(self):
         """The usual rounds, and then eight years in which each root is replaced; that of the mesh by two leaders."""
         rounds = [name for name in world.ROUNDS if name != "wrong_year"]

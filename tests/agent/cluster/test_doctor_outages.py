@@ -13,7 +13,7 @@ from typing import Any
 from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import slow
+from tests import long_search, slow
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.agent.doctor.member_history import FILE_NAME
@@ -123,7 +123,7 @@ class OutageTestCase(SynchronousTestCase):
         return seen
 
 
-@slow
+@long_search
 class ServerTests(OutageTestCase):
     """Servers fail, and come back."""
 

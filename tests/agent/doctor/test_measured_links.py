@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import slow
+from tests import long_search, slow
 from tests.agent.cluster.probed import ProbeTestCase
 from tests.agent.doctor.faults import FaultTestCase, SecuredFaultTestCase
 from txconsul.agent.doctor.measuring import link_probe
@@ -208,6 +208,7 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
         self.assertEqual((self.examine(self.client, token), self.said["Limited"]), (["slow-link"], True))
         self.assertNotRegex(str(self.said), "server1|client1")
 
+    @long_search
     def test_outsideWANPool(self):
         """The leader's own view, that the other datacenter has failed, is only a consequence."""
         self.start(3, 0, ("dc1", "dc2"))

@@ -11,7 +11,7 @@ from pathlib import Path
 from cryptography.hazmat.primitives.asymmetric import ec
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import slow
+from tests import long_search, slow
 from tests.agent.damage.deployment_case import DeploymentTestCase
 from tests.agent.damage.deployments import BY_HAND, INVITATION, KEYS, THREE, Kind
 from tests.agent.doctor.faults import UNKNOWN, FaultTestCase, Operator, SecuredFaultTestCase
@@ -127,7 +127,7 @@ class PlainDiskTests(DiskRecipes, DeploymentTestCase):
         self.until_healthy()
 
 
-@slow
+@long_search
 class SecuredDiskTests(DiskRecipes, DeploymentTestCase):
     kind = Kind(INVITATION, THREE)
 
