@@ -220,7 +220,8 @@ def main() -> int:
     names = options.only.split(",")
     if unknown := [name for name in names if name not in by_name]:
         parser.error(f"no such benchmark: {', '.join(unknown)}")
-    if missing := [program for program in ("wrk", "dnsperf", options.consul) if program and not shutil.which(program)]:
+    programs = ("wrk", "dnsperf", "h2load", options.consul)
+    if missing := [program for program in programs if program and not shutil.which(program)]:
         parser.error(f"no such program: {', '.join(missing)}")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     consul = options.consul and program_command(options.consul)[0]
