@@ -69,7 +69,7 @@ class RequestTests(UvicornTestCase):
     def check_server(self, *options):
         cluster = self.cluster
         self.write_permissions(cluster)
-        address, process = self.serve(cluster, ECHO, "--root-path=/root", *options)
+        address, process = self.serve(cluster, ECHO, "--root-path=/base", *options)
         caller = self.caller(cluster)
         self.check_requests(caller, address)
         self.assertEqual(self.caller(cluster, "other").request(address, "GET /v1/items").status, 403)
@@ -83,7 +83,7 @@ class RequestTests(UvicornTestCase):
         forged = (f"{XFCC}: {FORGED}", f"{XFCC.replace('-', '_')}: {FORGED}", "x-forwarded-for: 10.1.2.3")
         body = f"1\r\na\r\n0\r\n{XFCC}: {FORGED}\r\nx-late: 1\r\n\r\n"
         seen = caller.request(address, "POST /v1/x/../a%20b?c", *forged, "transfer-encoding: chunked", body=body).json()
-        self.assertEqual((seen["path"], seen["decoded"], seen["caller"]), ("/root/v1/a%20b?c", "/root/v1/a b", "shop"))
+        self.assertEqual((seen["path"], seen["decoded"], seen["caller"]), ("/base/v1/a%20b?c", "/base/v1/a b", "shop"))
         self.assertEqual([name for name, _ in seen["headers"]], ["host", "x-forwarded-for", "transfer-encoding", XFCC])
         self.assertRegex(seen["headers"][-1][1], "^By=spiffe://[^;]*/svc/web;Hash=.*;URI=spiffe://[^;]*/svc/shop$")
         self.assertNotEqual(seen["client"], "10.1.2.3")
@@ -119,7 +119,7 @@ class RequestTests(UvicornTestCase):
         self.write_permissions(cluster, protocol="http2")
         self.write_permissions(cluster, "db", protocol="http2")
         _, without = start_uvicorn(cluster, "db", ECHO, "--http=h11")
-        address, _ = self.serve(cluster, ECHO, "--root-path=/root")
+        address, _ = self.serve(cluster, ECHO, "--root-path=/base")
         upstream = cluster.service("shop", upstreams=["web"]).upstreams["web"]
         self.assertEventually(lambda: upstream.get("/v1/items").json()["version"], "2")
         self.assertEqual(upstream.get("/v1/admin").status, 403)

@@ -37,6 +37,8 @@ class AwsSession:
 
     def __init__(self, credentials: Iterable[str], former: AwsSession | None = None) -> None:
         """
+        Create a session from the present settings.
+
         @param credentials: those of txconsul's own settings.
         @param former: a session whose descriptions of AWS's APIs are used again, since loading them takes long.
         @raise ImportError: botocore is missing.

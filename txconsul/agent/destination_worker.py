@@ -34,7 +34,11 @@ class DestinationWorker:
     """Runs the tasks of one destination, and reports a task that hangs. Its owner starts one task at a time."""
 
     def __init__(self, worker: Worker, clock: IReactorTime, on_hang: Callable[[], object]) -> None:
-        """@param on_hang: called once for each hang."""
+        """
+        Prepare to run tasks in C{worker}.
+
+        @param on_hang: called once for each hang.
+        """
         self._worker, self._clock, self._on_hang = worker, clock, on_hang
         self._is_running = False
         self._steps = 0

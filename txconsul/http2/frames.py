@@ -179,7 +179,11 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
             self._send_frame(_WINDOW_UPDATE, 0, 0, _NUMBER.pack(self._window - DEFAULT_WINDOW))
 
     def send_headers(self, stream: S, headers: bytes, *, is_last: bool = False) -> None:
-        """@param headers: from L{encode_headers<txconsul.http2.header_compression.encode_headers>}."""
+        """
+        Send a header block, in several frames if it is long.
+
+        @param headers: from L{encode_headers<txconsul.http2.header_compression.encode_headers>}.
+        """
         headers, self._before_headers = self._before_headers + headers, b""
         kind, flags = _HEADERS, _END_STREAM if is_last else 0
         while len(headers) > FRAME_BYTES_MAX:

@@ -52,7 +52,11 @@ class HeaderDecoder:
     """Decodes the header blocks of one connection, in their order."""
 
     def __init__(self, bytes_max: int) -> None:
-        """@param bytes_max: the most bytes of the names and values of one block."""
+        """
+        Begin with an empty dynamic table.
+
+        @param bytes_max: the most bytes of the names and values of one block.
+        """
         self._bytes_max = bytes_max
         self._table = HeaderTable()
 

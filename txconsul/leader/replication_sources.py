@@ -148,7 +148,11 @@ class VerifiedSource(ReplicationSource):
         return is_replaced and any(map(tables.names_of_kind, ("connect-enabled", "mesh-gateway")))
 
     async def _verify(self) -> None:
-        """@raise ReplicationPaused: it is another cluster, and to follow it would lose data."""
+        """
+        Check that the datacenter is the known cluster, or follow it if that loses nothing.
+
+        @raise ReplicationPaused: it is another cluster, and to follow it would lose data.
+        """
         resumptions, seen = self._resumptions, await self._read()
         try:
             is_known = await self._is_known(seen)

@@ -91,7 +91,11 @@ class OwnCluster(RejoinRule):
     """
 
     def __init__(self, name: str) -> None:
-        """@param name: of this agent."""
+        """
+        Begin without a known cluster.
+
+        @param name: of this agent.
+        """
         self.id = ""
         self.has_met = False
         self._name = name

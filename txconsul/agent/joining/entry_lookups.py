@@ -42,7 +42,11 @@ class EntryLookups:
         clock: IReactorTime,
         on_hang: Callable[[str], object],
     ) -> None:
-        """@param on_hang: called with an error that names a lookup which has taken L{HANG_SECONDS}."""
+        """
+        Prepare the lookups of one attempt.
+
+        @param on_hang: called with an error that names a lookup which has taken L{HANG_SECONDS}.
+        """
         self._find, self._join, self._clock, self._on_hang = find, join, clock, on_hang
         self._found = {entry: None if is_discovered(entry) else [entry] for entry in entries}
         self._timer: IDelayedCall | None = None

@@ -40,6 +40,8 @@ class LogThread:
         self, out: Out, describe_loss: Callable[[int], str], seconds: Callable[[], float] = time.monotonic
     ) -> None:
         """
+        Prepare to pass lines on.
+
         @param describe_loss: returns a line that says how many lines were dropped.
         @param seconds: a monotonic clock.
         """

@@ -34,7 +34,11 @@ class LogWatch(PeriodicService):
     """Checks the destinations of the log at intervals. Each has a job."""
 
     def __init__(self, destinations: Mapping[str, LogDestination], clock: IReactorTime) -> None:
-        """@param destinations: by their names for operators."""
+        """
+        Prepare to check these destinations.
+
+        @param destinations: by their names for operators.
+        """
         super().__init__(clock, CHECK_SECONDS, "Cannot check the destinations of the log")
         self._watched = [(one, Job("log", clock.seconds, name)) for name, one in destinations.items()]
         self._failing: set[Job] = set()

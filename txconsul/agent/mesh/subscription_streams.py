@@ -37,7 +37,11 @@ class SubscriptionStreams(Service):
     jobs = NoJob("each program is sent the errors of its queries, and logs them")
 
     def __init__(self, context: DoorContext, cache: AgentCache, *, translates_addresses: bool) -> None:
-        """@param translates_addresses: C{translate_wan_addrs}."""
+        """
+        Begin without streams.
+
+        @param translates_addresses: C{translate_wan_addrs}.
+        """
         self._context = context
         self._cache = cache
         self._translates_addresses = translates_addresses

@@ -58,7 +58,11 @@ class SubscriptionReader:
     """Reads the values of subscriptions for one token."""
 
     def __init__(self, context: DoorContext, cache: ICaller, token: str, *, translates_addresses: bool) -> None:
-        """@param translates_addresses: C{translate_wan_addrs}."""
+        """
+        Prepare to read with this token.
+
+        @param translates_addresses: C{translate_wan_addrs}.
+        """
         self._context = context
         self._cache = cache
         self._token = token

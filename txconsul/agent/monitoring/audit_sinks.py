@@ -253,7 +253,11 @@ class AuditSinks:
     """All sinks of an agent."""
 
     def __init__(self, clock: IReactorTime, facility: str, new_worker: NewWorker) -> None:
-        """@param facility: of syslog, one of L{FACILITIES<txconsul.agent.logs.syslog.FACILITIES>}."""
+        """
+        Prepare to write the audit log.
+
+        @param facility: of syslog, one of L{FACILITIES<txconsul.agent.logs.syslog.FACILITIES>}.
+        """
         self._clock, self._facility, self._new_worker = clock, facility, new_worker
         self._sinks: dict[AuditSink, _Sink] = {}
         self._events: list[bytes] = []

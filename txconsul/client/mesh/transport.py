@@ -55,7 +55,11 @@ class CheckedTransport(TLSMemoryBIOProtocol):
     def __init__(
         self, factory: TLSMemoryBIOFactory, check: PeerCheck, clock: IReactorTime, handshakes: HandshakeQueue | None
     ) -> None:
-        """@param handshakes: None to do each step of the handshake as soon as its bytes arrive."""
+        """
+        Wrap one connection.
+
+        @param handshakes: None to do each step of the handshake as soon as its bytes arrive.
+        """
         super().__init__(factory, check)
         self._check: PeerCheck | None = check
         self._clock = clock

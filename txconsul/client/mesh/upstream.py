@@ -40,7 +40,11 @@ class MeshUpstream:
     def __init__(
         self, service: str, random: Random, *, tag: str = "", datacenter: str = "", near: str = "", routing: bool
     ) -> None:
-        """@param routing: obey the service's resolver and splitter."""
+        """
+        Prepare to follow the instances of a service.
+
+        @param routing: obey the service's resolver and splitter.
+        """
         self.service = service
         self._random = random
         self._routing = routing

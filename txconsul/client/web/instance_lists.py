@@ -86,7 +86,11 @@ class InstanceLists:
     """Runs the watches in the client's thread. An event loop of its own would not work with gevent."""
 
     def __init__(self, make_client: Callable[[], Client], watches_max: int) -> None:
-        """@param watches_max: a further watch ends the one that was not used for the longest time."""
+        """
+        Begin without watches.
+
+        @param watches_max: a further watch ends the one that was not used for the longest time.
+        """
         self._make_client = make_client
         self._watches_max = watches_max
         self._process = os.getpid()
