@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import TypeVar
 
+from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.swim.pool import VSN
@@ -589,3 +590,20 @@ class TellingTests(NodeCase):
     def test_metaIsBounded(self) -> None:
         """The size of a member's metadata is limited."""
         self.assertRaises(ValueError, self.node.change_meta, bytes(513), self.now)
+
+
+class AloneTests(NodeCase):
+    """A node has a message about itself, and neither probes nor push/pulls."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.node = self.make(replace(LAN, probe_interval=0, push_pull_interval=0))
+
+    def test_noTick(self) -> None:
+        """While it knows no other member, it has no timer."""
+        self.assertEqual((self.node.queued, self.node.next_deadline()), (1, None))
+
+    def test_firstMember(self) -> None:
+        """The first other member gets the message, also if it counts as dead."""
+        self.hear(alive(), Dead(from_="c", incarnation=1, node="b"))
+        self.assertIn((THERE, self.node.me.alive()), self.messages(self.until(LAN.gossip_interval), Alive))

@@ -234,15 +234,19 @@ class SwimNode:
                 self.send(address, write_message(message))
 
     def schedule_gossip(self, now: float) -> None:
-        """Schedule the next gossip if there is something to send. Call this after adding broadcasts."""
+        """Schedule the next gossip if there is a message and another member. Call this after adding broadcasts."""
         if self._gossip_is_set or not (len(self.membership.broadcasts) or self.delegate.has_broadcasts()):
             return
         interval = self.timing.gossip_interval
-        if interval <= 0 or not self.timing.gossip_nodes:
+        if interval <= 0 or not self.timing.gossip_nodes or self._is_alone():
             return
         # Gossip happens at the ticks of a regular clock; a timer is set only for ticks with something to send.
         self.alarms.set(tick_after(now, self._gossip_phase, interval), self._gossip)
         self._gossip_is_set = True
+
+    def _is_alone(self) -> bool:
+        """Return whether this node knows no other member, not even a dead one."""
+        return len(self.members) == 1 and self.members.get(self.name) is not None
 
     # ---- incoming messages ----
 
