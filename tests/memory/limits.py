@@ -24,6 +24,7 @@ from txconsul.state.db import recent_changes
 _HISTORIES = {
     "CheckHistory.recent": check_history.RECENT_MAX,
     "FindingHistory.ended": findings.ENDED_MAX,
+    "LeafCertificates._skipped": leaf_certificates.CACHED_MAX,
     "LoadHistory.points": load.POINTS,
     "MemberHistory._lost": member_history.SERVERS_MAX,
     "RecentChanges._ids": recent_changes.CHANGES_MAX,

@@ -127,6 +127,25 @@ class LeavesTests(SynchronousTestCase):
         self.assertEqual(len({id(self.successResultOf(one).value) for one in asked}), 1)  # type: ignore[arg-type]
         self.assertEqual(len(self.authority.signed), 1)
 
+    def give_up(self, name: str) -> None:
+        """Ask for a certificate, and leave before it is requested."""
+        self.leaves.of_service(name, name, 0, 0.0).addErrback(lambda _: None).cancel()
+
+    def test_abandoned(self) -> None:
+        """Certificates for which no client waits any more are not signed."""
+        for number in range(50):
+            self.give_up(f"gone{number}")
+        self.get(token="waiting")
+        self.clock.pump([60] * 3)
+        self.assertEqual(self.authority.signed, ["waiting"])
+
+    def test_impatient(self) -> None:
+        """A client that always gives up too early has its certificate at once when it asks for the third time."""
+        for _ in range(2):
+            self.give_up("web")
+            self.clock.advance(1)
+        self.assertIsInstance(self.leaves.of_service("web", "web", 0, 0.0), ReadResponse)
+
     def test_waits(self) -> None:
         """
         A blocking query waits for the next certificate, at most for its duration; one with an older index returns

@@ -15,6 +15,7 @@ Source: Consul's documentation of C{/v1/agent/connect/ca/leaf}.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -144,6 +145,8 @@ class LeafCertificates(Service):
         self._cached: dict[Subject, _CachedLeaf] = {}
         self._sizes: SizedCache[Subject, None] = SizedCache("certificates", budget or Budget())
         self._requesting = ConcurrencyLimit(REQUESTS_MAX, signing_context.clock)
+        #: The hashes of the last subjects whose requests were skipped.
+        self._skipped: deque[int] = deque(maxlen=CACHED_MAX)
         self._roots = IndexedCARoots()
         self._is_stopped = False
         self._watching: Deferred[None] | None = None
@@ -350,24 +353,25 @@ class LeafCertificates(Service):
         if leaf.idle and self._clock.seconds() - leaf.used_at > UNUSED_SECONDS_MAX:
             self._drop(subject)
             return
-        request = Deferred.fromCoroutine(self._sign(subject)).addCallback(self._on_signed, subject, leaf)
+        request = Deferred.fromCoroutine(self._sign(subject, leaf)).addCallback(self._on_signed, subject, leaf)
         request.addErrback(self._signing_failed, subject, leaf)
 
-    async def _sign(self, subject: Subject) -> IssuedCert:
+    async def _sign(self, subject: Subject, leaf: _CachedLeaf) -> IssuedCert:
         if self._clock.seconds() < self._paused_until:
             raise Unavailable(self._outage)
         try:
-            return await self._send_request(subject)
+            return await self._send_request(subject, leaf)
         except TxconsulError as error:
             now = self._clock.seconds()
             if not isinstance(error, RequestRefused | ca.SigningTooOften) and now >= self._paused_until:
                 self._paused_until, self._outage = now + self._signing_context.spread(), str(error)
             raise
 
-    async def _send_request(self, subject: Subject) -> IssuedCert:
+    async def _send_request(self, subject: Subject, leaf: _CachedLeaf) -> IssuedCert:
         context = Context(token=subject.token)
         request = DCSpecificRequest(datacenter=self._datacenter, options=QueryOptions(use_cache=True))
         async with self._requesting:
+            self._skip_if_abandoned(subject, leaf)
             roots = await call_method(self._cache.call, ca.roots, request, context)
             id = subject.id(roots.value.trust_domain, self._datacenter)
             csr, pem = await self._signing_context.worker.run(
@@ -376,6 +380,18 @@ class LeafCertificates(Service):
             signing_request = CASignRequest(csr=csr, datacenter=self._datacenter)
             issued = await call_method(self._cache.call, ca.sign, signing_request, context)
         return replace(issued, private_key_pem=pem)
+
+    def _skip_if_abandoned(self, subject: Subject, leaf: _CachedLeaf) -> None:
+        """
+        Skip the request for a first certificate if its clients have given up, so that waiting clients go first.
+
+        A subject is skipped only once. Otherwise a client with a short timeout might never get its certificate.
+
+        @raise RequestRefused: it is skipped.
+        """
+        if leaf.issued is None and leaf.idle and hash(subject) not in self._skipped:
+            self._skipped.append(hash(subject))
+            raise RequestRefused("no client waits for it any more")
 
     def _on_signed(self, issued: IssuedCert, subject: Subject, leaf: _CachedLeaf) -> None:
         leaf.is_loaded = leaf.is_refused = False
