@@ -6,15 +6,12 @@ import gc
 from collections.abc import Callable
 from typing import Any
 
-from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from txconsul.agent.garbage_collector import (
     BLOCKS,
-    COUNT_SECONDS,
     COUNTED_MAX,
-    IDLE_SECONDS,
     ROWS,
     THRESHOLDS,
     UNFROZEN_MAX,
@@ -68,57 +65,30 @@ class FreezerTests(SynchronousTestCase):
         """Many new objects are frozen, but only by a process that has worked."""
         self.addCleanup(gc.unfreeze)
         gc.freeze()
-        clock, cpu_seconds = Clock(), [0.0]
-        freezer = PeriodicFreezer(clock, lambda: cpu_seconds[0])
-        freezer.startService()
-        objects: list[list[int]] = []
-        for count, work_seconds, is_frozen in ((100, 1.0, False), (UNFROZEN_MAX, 0.0, False), (1, 1.0, True)):
+        freezer, objects = PeriodicFreezer(), []
+        for count, cpu_seconds, is_frozen in ((100, 1.0, False), (UNFROZEN_MAX, 1.05, False), (1, 1.15, True)):
             objects += [[] for _ in range(count)]
-            cpu_seconds[0] += work_seconds
-            clock.advance(IDLE_SECONDS)
+            freezer.on_work(cpu_seconds)
             self.assertEqual(all(young is not objects[0] for young in gc.get_objects()), is_frozen)
-        objects = [[] for _ in range(UNFROZEN_MAX // 2)]
-        for _ in range(2 * COUNTED_MAX // UNFROZEN_MAX + 1):  # fewer ones are not counted for ever
-            cpu_seconds[0] += 1.0
-            clock.advance(COUNT_SECONDS)
-        self.assertLess(len(gc.get_objects()), len(objects))
-        freezer.stopService()
-        self.assertEqual(clock.getDelayedCalls(), [])
 
-    def test_idle(self) -> None:
-        """An idle process wakes up less often."""
-        clock, cpu_seconds = Clock(), [0.0]
+    def test_fewObjects(self) -> None:
+        """Fewer objects are not counted for ever."""
         self.addCleanup(gc.unfreeze)
-        freezer = PeriodicFreezer(clock, lambda: cpu_seconds[0])
-        freezer.startService()
-        for cpu_seconds[0], pause in ((0.001, IDLE_SECONDS), (0.01, COUNT_SECONDS), (0.011, IDLE_SECONDS)):
-            clock.advance(IDLE_SECONDS)
-            self.assertAlmostEqual(clock.getDelayedCalls()[0].getTime() - clock.seconds(), pause)
-        freezer.stopService()
+        gc.freeze()
+        freezer, objects = PeriodicFreezer(), [[] for _ in range(UNFROZEN_MAX // 2)]
+        for cpu_seconds in range(2 * COUNTED_MAX // UNFROZEN_MAX + 2):
+            freezer.on_work(cpu_seconds)
+        self.assertLess(len(gc.get_objects()), len(objects))
 
-    def test_partlyBusy(self) -> None:
-        """A count waits for enough work, and the next check comes before there can be too much."""
-        clock, cpu_seconds, counts = Clock(), [0.0], []
-        self.patch(gc, "get_objects", lambda: counts.append(None) or [])
-        freezer = PeriodicFreezer(clock, lambda: cpu_seconds[0])
-        freezer.startService()
-        for cpu_seconds[0], count, pause in ((0.03, 0, 0.09), (0.07, 0, 0.05), (0.09, 1, COUNT_SECONDS)):
-            clock.advance(COUNT_SECONDS)
-            self.assertEqual(len(counts), count)
-            self.assertAlmostEqual(clock.getDelayedCalls()[0].getTime() - clock.seconds(), pause)
-        freezer.stopService()
-
-    @slow
     def test_release(self) -> None:
         """Free memory is released only after some work."""
-        clock, cpu_seconds, released = Clock(), [0.0], []
         self.addCleanup(gc.unfreeze)
-        freezer = PeriodicFreezer(clock, lambda: cpu_seconds[0], lambda: released.append(release_free_memory()))
-        freezer.startService()
-        for cpu_seconds[0], count in ((0.1, 0), (0.3, 1), (0.4, 1), (0.6, 2)):
-            clock.advance(COUNT_SECONDS)
+        gc.freeze()
+        released = []
+        freezer = PeriodicFreezer(lambda: released.append(release_free_memory()))
+        for cpu_seconds, count in ((0.11, 0), (0.3, 1), (0.45, 1), (0.6, 2)):
+            freezer.on_work(cpu_seconds)
             self.assertEqual(len(released), count)
-        freezer.stopService()
 
     @slow
     def test_calmed(self) -> None:

@@ -19,6 +19,7 @@ from uuid import UUID
 
 from twisted.internet.defer import Deferred
 
+from txconsul.agent.full_collection import Garbage, collect_by_type
 from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.agent.pools.tags import BUILD
@@ -47,6 +48,7 @@ class Environment:
     @ivar collector_callbacks: called by the garbage collector, like C{gc.callbacks}. A simulated process has its own
         list.
     @ivar wrote: called with the number of rows that the state store wrote; see L{GarbageCollector}.
+    @ivar collect_garbage: makes a full collection; None if the process does not belong to the agent.
     @ivar ping: sends a ping in a simulated network; None for ICMP sockets.
     @ivar build: the versions of Consul and txconsul that the agent announces to the others.
     """
@@ -68,6 +70,7 @@ class Environment:
     memory_blocks: Callable[[], int] = lambda: 0
     ping: Callable[[str], Deferred[None]] | None = None
     build: str = BUILD
+    collect_garbage: Callable[[], Garbage] | None = None
 
     def now_utc(self) -> float:
         """The time of day, in seconds since 1970."""
@@ -107,4 +110,11 @@ def this_process() -> Environment:
         configure_collector(freezer)
         return raise_file_limit()
 
-    return replace(shared_process(), begin=begin, notify=notify, collector_callbacks=gc.callbacks, wrote=freezer.wrote)
+    return replace(
+        shared_process(),
+        begin=begin,
+        notify=notify,
+        collector_callbacks=gc.callbacks,
+        wrote=freezer.wrote,
+        collect_garbage=collect_by_type,
+    )

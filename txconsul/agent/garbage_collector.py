@@ -10,17 +10,12 @@ from __future__ import annotations
 import gc
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from twisted.application.service import Service
-from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
-from txconsul.driver import Alarm
 from txconsul.errors import drop_frames
-from txconsul.metrics.jobs import NoJob
 
 #: The thresholds of C{gc.set_threshold}. With Python's default of 700, a server with 256 clients spends a quarter of
 #: the CPU time of a write on collections.
@@ -29,12 +24,8 @@ THRESHOLDS = (10_000, 1, 1)
 BLOCKS = 30_000
 #: Rows written between two checks of the memory of the process.
 ROWS = 10_000
-#: Seconds between two checks whether the objects that are not frozen must be counted.
-COUNT_SECONDS = 0.1
-#: The least CPU time between two counts, which take a millisecond each; and the most, while the process is busy.
-COUNT_CPU_SECONDS, COUNT_CPU_SECONDS_MAX = 0.08, 0.12
-#: The seconds until the next check, if the process has used less than this CPU time since the previous one.
-IDLE_SECONDS, IDLE_CPU_SECONDS = 0.25, 0.005
+#: The CPU time between two counts of the objects that are not frozen, which take a millisecond each.
+COUNT_CPU_SECONDS = 0.1
 #: So many objects take about 5 ms to collect.
 UNFROZEN_MAX = 15_000
 #: Fewer objects are frozen when the counts add up to this, because counting them again and again takes time too.
@@ -67,7 +58,8 @@ class GarbageCollector:
     Freezes all live objects when the process has grown, so that the collector skips them. A frozen object is still
     freed when its last reference goes.
 
-    A reference cycle that is frozen is never freed. So whatever ends breaks its cycles; C{tests.memory} checks that.
+    Only L{txconsul.agent.full_collection} frees a frozen reference cycle. So whatever ends breaks its cycles;
+    C{tests.memory} checks that.
     """
 
     def __init__(
@@ -106,7 +98,7 @@ class GarbageCollector:
             self._before = min(self._before, now)
 
 
-class PeriodicFreezer(Service):
+class PeriodicFreezer:
     """
     Collects and freezes objects when there are many that are not frozen, although the process does not grow.
 
@@ -116,46 +108,24 @@ class PeriodicFreezer(Service):
     @param release: returns free memory to the system. It is called while the process is busy.
     """
 
-    jobs = NoJob("it works in memory, and cannot fail")
-
-    def __init__(
-        self,
-        clock: IReactorTime,
-        cpu_seconds: Callable[[], float] = time.thread_time,
-        release: Callable[[], object] = lambda: None,
-    ) -> None:
+    def __init__(self, release: Callable[[], object] = lambda: None) -> None:
         self._release = release
-        self._released_at = 0.0
-        self._alarm = Alarm(clock, self._count_objects)
-        self._cpu_seconds = cpu_seconds
-        self._checked_at = self._counted_at = 0.0
+        self._counted_at = self._released_at = 0.0
         self._counted = 0
 
-    def startService(self) -> None:
-        super().startService()
-        self._alarm.start(COUNT_SECONDS)
-
-    def stopService(self) -> None:
-        super().stopService()
-        self._alarm.cancel()
-
-    def _count_objects(self) -> None:
-        previous, self._checked_at = self._checked_at, self._cpu_seconds()
-        used = self._checked_at - self._counted_at
-        is_due = used >= COUNT_CPU_SECONDS
-        pause = COUNT_SECONDS if is_due else min(COUNT_SECONDS, COUNT_CPU_SECONDS_MAX - used)
-        self._alarm.start(IDLE_SECONDS if self._checked_at - previous < IDLE_CPU_SECONDS else pause)
-        if not is_due:
+    def on_work(self, cpu_seconds: float) -> None:
+        """Count the objects if the reactor has worked enough. @param cpu_seconds: those of its thread so far."""
+        if cpu_seconds - self._counted_at < COUNT_CPU_SECONDS:
             return
+        self._counted_at = cpu_seconds
         count = len(gc.get_objects())
         self._counted += count
         if count > UNFROZEN_MAX or self._counted > COUNTED_MAX:
             self._counted = 0
             gc.collect()
             freeze()
-        self._counted_at = self._cpu_seconds()
-        if self._counted_at - self._released_at >= RELEASE_CPU_SECONDS:
-            self._released_at = self._counted_at
+        if cpu_seconds - self._released_at >= RELEASE_CPU_SECONDS:
+            self._released_at = cpu_seconds
             self._release()
 
 

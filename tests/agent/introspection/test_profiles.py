@@ -13,7 +13,8 @@ from tests import slow
 from txconsul.agent.introspection import profiles
 from txconsul.agent.introspection.profiles import NotProfiled, Profiles
 from txconsul.codec.pprof import Frame, Measure, encode_profile, profile_message, profile_text
-from txconsul.errors import BadRequest, NotFound, TxconsulError
+from txconsul.errors import BadRequest, NotFound, TooManyRequests, TxconsulError
+from txconsul.testing import MemoryCluster
 
 
 def read(data: bytes) -> tuple[dict[str, Any], dict[tuple[str, ...], list[int]]]:
@@ -130,3 +131,37 @@ class ProfileTests(SynchronousTestCase):
             self.assertIn(name, str(self.assertRaises(error, self.profiles.make, name, 0, False)))
         self.assertRaises(BadRequest, self.profiles.make, "profile", 100_000, False)
         self.assertIn(b"/debug/pprof/heap", self.profiles.make("", 0, False))  # type: ignore[arg-type]
+
+
+class GarbageTests(SynchronousTestCase):
+    """The profile that pauses the agent."""
+
+    def status(self, rules: str | None = None, **settings: Any) -> int:
+        """Return the status of a request for it. An agent in memory gives 501 when it has passed the guards."""
+        cluster = MemoryCluster(configuration=settings).start()
+        self.addCleanup(cluster.stop)
+        ask, token = cluster["server1"].ask, ""
+        if rules is not None:
+            ask("PUT", "/v1/acl/policy?token=root", {"Name": "p", "Rules": rules})
+            token = ask("PUT", "/v1/acl/token?token=root", {"Policies": [{"Name": "p"}]}).json()["SecretID"]
+        return ask("GET", f"/debug/pprof/garbage?token={token}").status
+
+    def test_permission(self) -> None:
+        """With ACLs, it needs C{operator:write}, also with C{enable_debug}."""
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "root"}}
+        statuses = [self.status(f'operator = "{level}"', acl=acl, enable_debug=True) for level in ("read", "write")]
+        self.assertEqual(statuses, [403, 501])
+
+    def test_withoutACLs(self) -> None:
+        """Without ACLs, it needs C{enable_debug}."""
+        self.assertEqual([self.status(enable_debug=is_on) for is_on in (False, True)], [404, 501])
+
+    def test_onceAMinute(self) -> None:
+        """A second request within a minute is refused, and does not prolong the wait."""
+        clock = Clock()
+        make = Profiles(clock, lambda: 0, list, lambda: {"plugin.Leak": [2, 96]}).make
+        make("garbage", 0, False)
+        clock.advance(59)
+        self.assertIn("in 1 s", str(self.assertRaises(TooManyRequests, make, "garbage", 0, True)))
+        clock.advance(1)
+        self.assertIn(b"2 objects, 96 space\n    plugin.Leak", make("garbage", 0, True))

@@ -233,7 +233,7 @@ class WholeProcessTests(OneAgentTestCase):
         self.levels, self.fail_process, self.stop_reactor = [], Mock(), Mock()
         self.patch(disk_agents, "open_agent", self.assemble)
         self.freeze, self.map_large_blocks = Mock(), Mock()  # this process belongs to the tests
-        self.patch(startup.PeriodicFreezer, "_count_objects", self.freeze)
+        self.patch(startup.PeriodicFreezer, "on_work", self.freeze)
         self.patch(startup, "map_large_blocks", self.map_large_blocks)
 
     def assemble(self, configuration, clock, network, environment, failed, ended, made, reread):
@@ -247,8 +247,14 @@ class WholeProcessTests(OneAgentTestCase):
         """A client agent sets up its allocator, and looks for objects to freeze."""
         self.configure(server=False, bootstrap=False)
         self.host.start()
-        self.cluster.until(lambda: self.freeze.called, 10)
+        self.cluster.until(lambda: self.host._clock._poller.poll(0) and self.freeze.called, 10)
         self.map_large_blocks.assert_called_once()
+
+    def test_noFullCollectionAtServer(self):
+        """A server never pauses for a full collection by itself."""
+        self.patch(startup, "FullCollections", collections := Mock())
+        self.begin()
+        collections.assert_not_called()
 
     def test_longTurn(self):
         """A long time between two waits of the reactor is logged."""

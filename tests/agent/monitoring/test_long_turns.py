@@ -4,49 +4,66 @@ from __future__ import annotations
 
 import gc
 import importlib
+import itertools
 import sys
 import tempfile
 from pathlib import Path
+from queue import Queue
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.monitoring import long_turns
 from txconsul.agent.monitoring.long_turns import LongTurns, TurnTimer
 from txconsul.metrics.metrics import Metrics
+from txconsul.system import thread_timer
 
 
 class TurnTimerTests(SynchronousTestCase):
-    """Turns are measured between two waits. The test case is the reactor's poller."""
+    """Turns are measured between two waits. The test case is the reactor's poller, and the sampling thread's timer."""
 
     def setUp(self) -> None:
         self.now = 100.0
         self.cpu = 5.0
         self.timeouts: list[float] = []
         self.metrics = Metrics()
-        self.timer = TurnTimer(self, self.metrics, lambda: self.now, lambda: self.cpu)
+        self.reported, self.sample_at, self.wake_ups, self.starts = [], None, 0, 0
+        self.timer = TurnTimer(self, self.metrics, self, self.reported.append, lambda: self.now, lambda: self.cpu)
         self.timer.poll(0, 10)
 
     def poll(self, timeout: float, count: int) -> list[tuple[int, int]]:
         """Wait until the timeout; the sampling thread runs meanwhile."""
         self.timeouts.append(timeout)
-        self.now += timeout
-        self.timer.sample()
+        self.pass_time(timeout)
         return [(3, 1)]
+
+    def start(self) -> None:
+        self.sample_at = self.now + long_turns.SAMPLE_SECONDS
+        self.starts += 1
+
+    def cancel(self) -> None:
+        self.sample_at = None
+
+    def pass_time(self, seconds: float) -> None:
+        """Let time pass, and take a sample if the timer has expired."""
+        self.now += seconds
+        if self.sample_at is not None and self.now >= self.sample_at:
+            self.sample_at = None
+            self.wake_ups += 1
+            self.timer.sample()
 
     def compute(self) -> None:
         """Use 0.1 s of CPU time, and be sampled."""
-        self.now += 0.1
         self.cpu += 0.1
-        self.timer.sample()
+        self.pass_time(0.1)
 
     def wait_for_disk(self) -> None:
         """Block for 0.1 s, and be sampled."""
-        self.now += 0.1
-        self.timer.sample()
+        self.pass_time(0.1)
 
     def end_turn(self, timeout: float = 0.0) -> list[str]:
         """The lines that are logged at the end of the turn."""
@@ -98,6 +115,34 @@ class TurnTimerTests(SynchronousTestCase):
             self.assertEqual(self.end_turn(60.0), [])
         self.assertEqual((self.counted(), self.timeouts[-1]), (0, 60.0))
 
+    def test_idle(self) -> None:
+        """The sampling thread sleeps while the reactor has only a few short turns."""
+        for seconds in (1.0, 0.001, 0.0, 0.5) * 5:
+            self.end_turn(seconds)
+        self.assertEqual(self.wake_ups, 0)
+
+    def test_busy(self) -> None:
+        """Many short turns seldom move the timer, and it does not expire."""
+        for _ in range(2000):
+            self.end_turn(0.0001)
+        self.assertEqual(self.wake_ups, 0)
+        self.assertLess(self.starts, 100)
+
+    def test_sampledAfterAnyWaits(self) -> None:
+        """A long turn has its stack, however busy or idle the reactor was before."""
+        for waits in itertools.product((0.0, 0.001, 0.01, 0.05, 1.0), repeat=3):
+            for seconds in waits:
+                self.end_turn(seconds)
+            for _ in range(3):
+                self.wait_for_disk()
+            self.assertIn("wait_for_disk", self.end_turn()[0], waits)
+
+    def test_work(self) -> None:
+        """The turns report the CPU time."""
+        self.compute()
+        self.end_turn()
+        self.assertEqual(self.reported, [5.0, 5.1])
+
     def test_suspended(self) -> None:
         """A turn without a sample does not get those of an earlier turn."""
         self.compute()
@@ -120,7 +165,7 @@ class ServiceTests(SynchronousTestCase):
         """The reactor can use the timer like its own poller, and gets that back."""
         poller = SimpleNamespace(register=lambda number: number)
         reactor = SimpleNamespace(_poller=poller)
-        service = LongTurns(reactor, Metrics())
+        service = LongTurns(reactor, Metrics(), print)
         service.startService()
         timer = reactor._poller
         service.stopService()
@@ -129,9 +174,25 @@ class ServiceTests(SynchronousTestCase):
         self.assertIs(reactor._poller, poller)
 
     def test_otherReactor(self) -> None:
-        """A reactor without such a poller stays as it is."""
-        reactor = SimpleNamespace()
-        service = LongTurns(reactor, Metrics())
+        """With a reactor without such a poller, a timer reports the CPU time."""
+        reactor, reported = Clock(), []
+        service = LongTurns(reactor, Metrics(), reported.append)
         service.startService()
+        reactor.pump([long_turns.REPORT_SECONDS] * 2)
         service.stopService()
-        self.assertEqual(vars(reactor), {})
+        self.assertEqual((len(reported), reactor.getDelayedCalls()), (2, []))
+
+    def test_thread(self) -> None:
+        """The thread samples a turn again and again, with Linux's timer and without."""
+        self.patch(long_turns, "is_tested", lambda library: True)
+        self.patch(long_turns, "SAMPLE_SECONDS", 0.001)
+        for is_linux in {thread_timer.IS_LINUX, False}:
+            self.patch(thread_timer, "IS_LINUX", is_linux)
+            self.patch(long_turns, "_format_stack", (frames := Queue()).put)
+            reactor = SimpleNamespace(_poller=SimpleNamespace(poll=list))
+            service = LongTurns(reactor, Metrics(), float)
+            service.startService()
+            self.addCleanup(service.stopService)
+            reactor._poller.poll()
+            self.assertNotIn(None, [frames.get(timeout=120) for _ in range(3)])
+            service.stopService()

@@ -141,6 +141,12 @@ class DebugTests(SynchronousTestCase):
         rows = [line.split("  ") for line in self.read("listpeers.json").splitlines()]
         self.assertEqual([row[-1].strip() for row in rows], ["Trails Leader By", "-", "1 commit", "4 commits"])
 
+    def test_garbage(self) -> None:
+        """The option for a full collection says that it pauses the agent, and records the result."""
+        self.agent.answers["GET /debug/pprof/garbage?debug=1"] = answer("by type")
+        self.assertIn(b"pauses the agent", self.debug("-archive=false", "-capture=host", "-collect-garbage").out)
+        self.assertEqual(self.read("garbage.txt"), "by type")
+
     def test_profiles(self) -> None:
         """There is one CPU profile for the whole duration, and two other profiles for each interval."""
         self.agent.answers |= {

@@ -1,5 +1,5 @@
 """
-Create profiles of a running agent: CPU time, memory, threads and pending calls.
+Create profiles of a running agent: CPU time, memory, garbage, threads and pending calls.
 
 Source: the paths below C{/debug/pprof/} of Go's C{net/http/pprof}, which Consul's agents serve.
 """
@@ -12,16 +12,19 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator, Sequence
+from math import ceil, inf
 from types import CodeType, FrameType
 from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
+from twisted.logger import Logger
 
+from txconsul.agent.full_collection import Garbage
 from txconsul.agent.garbage_collector import reading_frames
 from txconsul.codec.pprof import Frame, Measure, Samples, encode_profile, profile_text
-from txconsul.errors import BadRequest, NotFound, TxconsulError
+from txconsul.errors import BadRequest, NotFound, TooManyRequests, TxconsulError
 
 T = TypeVar("T")
 
@@ -33,17 +36,23 @@ SECONDS_MAX = 3600
 PERIOD_SECONDS = 0.01
 #: Maximum number of frames of a stack. The outermost ones are left out.
 FRAMES_MAX = 64
+#: The least time between two profiles of garbage, each of which pauses the agent.
+GARBAGE_SECONDS = 60
 
 _CPU = (Measure("samples", "count"), Measure("cpu", "nanoseconds"))
 _MEMORY = (Measure("inuse_objects", "count"), Measure("inuse_space", "bytes"))
+_GARBAGE = (Measure("objects", "count"), Measure("space", "bytes"))
 _THREADS = (Measure("goroutine", "count"),)
 
 _NAMES = {
     "cmdline": "the words of the command line",
+    "garbage": "what a full garbage collection frees, by type; this pauses the agent",
     "goroutine": "what each thread does, and what waits for its time",
     "heap": "memory that is taken while the profile is made, and still in use at its end",
     "profile": "CPU time",
 }
+
+_log = Logger("txconsul.agent")
 
 
 class NotProfiled(TxconsulError):
@@ -137,13 +146,22 @@ class Profiles:
 
     @param waiting: returns the delayed calls.
     @param now_ns: returns nanoseconds since 1970.
+    @param collect_garbage: see L{txconsul.agent.environment.Environment}.
     """
 
-    def __init__(self, clock: IReactorTime, now_ns: Callable[[], int], waiting: Callable[[], list[Any]] = list) -> None:
+    def __init__(
+        self,
+        clock: IReactorTime,
+        now_ns: Callable[[], int],
+        waiting: Callable[[], list[Any]] = list,
+        collect_garbage: Callable[[], Garbage] | None = None,
+    ) -> None:
         self._clock = clock
         self._now_ns = now_ns
         self._waiting = waiting
         self._busy: set[str] = set()
+        self._collect_garbage = collect_garbage
+        self._collected_at = -inf
 
     def make(self, name: str, seconds: int, as_text: bool) -> bytes | Deferred[bytes]:
         """
@@ -154,6 +172,7 @@ class Profiles:
         @param as_text: readable text, instead of the format of C{go tool pprof}.
         @raise NotFound: there is no profile with this name.
         @raise NotProfiled: it is not available in Python.
+        @raise TooManyRequests: the last profile of garbage is too recent.
         """
         if not 0 <= seconds <= SECONDS_MAX:
             raise BadRequest(f"seconds must be from 0 to {SECONDS_MAX}")
@@ -166,6 +185,8 @@ class Profiles:
                 return b"num_symbols: 1\n"
             case "goroutine" | "threadcreate":
                 return self._profile_threads(as_text)
+            case "garbage":
+                return self._profile_garbage(as_text)
             case "profile":
                 return self._run_exclusively(name, self._profile_cpu(seconds or CPU_SECONDS, as_text))
             case "heap" | "allocs":
@@ -221,6 +242,18 @@ class Profiles:
             ]
             samples[tuple(reversed(stack))] = trace.count, trace.size
         return _encode("heap", _MEMORY, samples, as_text, began_ns=started, duration_ns=self._now_ns() - started)
+
+    def _profile_garbage(self, as_text: bool) -> bytes:
+        if self._collect_garbage is None:
+            raise NotProfiled("garbage: this agent runs inside an application, and leaves the collector to it")
+        started = self._clock.seconds()
+        if (wait := self._collected_at + GARBAGE_SECONDS - started) > 0:
+            raise TooManyRequests(f"garbage: a full collection is allowed once a minute; try again in {ceil(wait)} s")
+        self._collected_at = started
+        samples: Samples = {(Frame(name),): totals for name, totals in self._collect_garbage().items()}
+        pause = round((self._clock.seconds() - started) * 1000)
+        _log.info("Made a full garbage collection for a profile: pause={pause}ms", pause=pause)
+        return _encode("garbage", _GARBAGE, samples, as_text, began_ns=self._now_ns())
 
     def _profile_threads(self, as_text: bool) -> bytes:
         samples: dict[tuple[Frame, ...], list[int]] = defaultdict(lambda: [0])

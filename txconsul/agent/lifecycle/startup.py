@@ -14,6 +14,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment, this_process
+from txconsul.agent.full_collection import FullCollections
 from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.logs.file import LogFile
@@ -204,14 +205,15 @@ def assemble(
         stop_once(reactor)
 
     def on_made(agent: Agent) -> None:
-        LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
+        # The heap of a server may be so large that a release or a full collection would delay the whole datacenter.
+        freezer = PeriodicFreezer() if configuration.server else PeriodicFreezer(release_free_memory)
+        LongTurns(reactor, agent.context.metrics, freezer.on_work).setServiceParent(agent)
+        if not configuration.server:
+            FullCollections(reactor).setServiceParent(agent)
         if logs:
             LogWatch(logs, reactor).setServiceParent(agent)
         agent.watch_installation()
         agent.listening.addCallback(lambda _: listening())
-        # The heap of a server may be so large that a release would delay requests.
-        release = (lambda: None) if configuration.server else release_free_memory
-        PeriodicFreezer(reactor, release=release).setServiceParent(agent)
 
     if not configuration.server:  # the large tables of a server can reuse the free pages of its heap
         map_large_blocks()

@@ -67,6 +67,7 @@ class CapturePlan:
     Flag("duration", DURATION, "How long metrics and logs are recorded.", default=_DURATION),
     Flag("archive", BOOL, "Pack the files into one archive; otherwise they stay in a folder.", default=True),
     Flag("output", STRING, "`name` of the folder, and of the archive without its extension."),
+    Flag("collect-garbage", BOOL, "Make a full garbage collection, and record what it frees. This pauses the agent."),
     Flag("since", STRING, "How far Consul's tool hcdiag looks back. Not available here."),
     *CLIENT_FLAGS,
     repeats_errors=True,
@@ -87,7 +88,8 @@ def run(call: Call) -> None:
       archive before you give it to others.
 
       Profiles (pprof) need enable_debug in the agent's configuration, or ACLs and
-      a token with operator:read. 'go tool pprof' reads them.
+      a token with operator:read. 'go tool pprof' reads them. -collect-garbage needs
+      the same, but with operator:write, and works once a minute.
     """
     try:
         with interruptible():
@@ -120,6 +122,8 @@ def record(call: Call, wait: Callable[[float], object]) -> None:
     call.print(f"            Output: '{name}'")
     call.print(f"           Capture: '{', '.join(recording.targets)}'")
     capture_static(call, client, recording)
+    if call.flags["collect-garbage"]:
+        capture_garbage(call, client, recording)
     if any(target in recording.targets for target in _STREAMED):
         capture_streams(call, recording, wait)
     index = {
@@ -245,6 +249,20 @@ def capture_static(call: Call, client: APIClient, recording: CapturePlan) -> Non
             call.print_error(f"Static capture failed: {target}: {error}")
         except OSError as error:
             call.print_error(f"Static capture failed: {file_error(error, recording.path(f'{target}.json'))}")
+
+
+def capture_garbage(call: Call, client: APIClient, recording: CapturePlan) -> None:
+    """Let the agent make a full collection, and record what it has freed. A failure is reported and left out."""
+    name = recording.path("garbage.txt")
+    call.print("==> Making a full garbage collection, which pauses the agent...")
+    try:
+        response = client.call("GET", "/debug/pprof/garbage", {"debug": "1"})
+        with open(name, "wb") as file:
+            file.writelines(response.pieces())
+    except ApiError as error:
+        call.print_error(f"Garbage capture failed: {error}. It needs operator:write, or enable_debug without ACLs")
+    except OSError as error:
+        call.print_error(f"Garbage capture failed: {file_error(error, name)}")
 
 
 def capture_streams(call: Call, recording: CapturePlan, wait: Callable[[float], object]) -> None:

@@ -83,8 +83,8 @@ def monitor(server: DoorContext, request: MonitorRequest, authorizer: Authorizer
 
 @server("Agent.Profile", ProfileRequest, Rule.AGENT)
 def profile(server: DoorContext, request: ProfileRequest, authorizer: Authorizer) -> bytes | Deferred[bytes]:
-    """A profile of the agent's process."""
-    authorizer.require("read", "operator")
+    """Return a profile of the agent's process. That of garbage pauses the agent, so it needs permission to write."""
+    authorizer.require("write" if request.name == "garbage" else "read", "operator")
     return server.introspection.profile(request.name, request.seconds, request.as_text)
 
 

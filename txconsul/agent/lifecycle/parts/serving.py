@@ -130,7 +130,8 @@ class ServingParts:
     def _make_introspection(self, reloading: Reloading) -> Introspection:
         basic, pools, requests = self._basic, self._cluster.pools, self._requests
         configuration, node_id = basic.configuration, basic.stores.node_id
-        profiles = Profiles(basic.clock, basic.environment.wall_ns, getattr(basic.clock, "getDelayedCalls", list))
+        delayed_calls = getattr(basic.clock, "getDelayedCalls", list)
+        profiles = Profiles(basic.clock, basic.environment.wall_ns, delayed_calls, basic.environment.collect_garbage)
         transports = transports_in_use(configuration)
         return Introspection(
             agent_info(configuration, node_id),

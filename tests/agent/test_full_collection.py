@@ -1,0 +1,43 @@
+"""When a client agent makes a full collection. C{tests.real.test_leaking_plugin} shows what that frees."""
+
+from __future__ import annotations
+
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent import full_collection
+from txconsul.agent.full_collection import FullCollections
+
+
+class ScheduleTests(SynchronousTestCase):
+    def setUp(self):
+        self.clock, self.sizes, self.minutes = Clock(), (100, 100), []
+        self.patch(full_collection, "collect_fully", lambda: self.minutes.append(self.clock.seconds() / 60))
+        service = FullCollections(self.clock, lambda: self.sizes)
+        service.startService()
+        self.addCleanup(service.stopService)
+
+    def keep(self, sizes, minutes):
+        self.sizes = sizes
+        self.clock.pump([60] * minutes)
+
+    def test_littleGrowth(self):
+        """An agent that has grown by a quarter or less is never paused."""
+        self.keep((125, 125), 300)
+        self.assertEqual(self.minutes, [])
+
+    def test_eitherSize(self):
+        """More blocks cause a collection within a minute, and so do more resident bytes."""
+        for sizes in ((100, 100), (126, 100), (126, 126)):
+            self.keep(sizes, 100)
+        self.assertEqual(self.minutes, [101, 201])
+
+    def test_onceAnHour(self):
+        for minute in range(200):
+            self.keep((100 * 2**minute, 100), 1)
+        self.assertEqual(self.minutes, [60, 120, 180])
+
+    def test_fullCaches(self):
+        """Memory that is in use causes only one collection."""
+        self.keep((300, 300), 300)
+        self.assertEqual(self.minutes, [60])
