@@ -3,15 +3,17 @@ A secured datacenter runs for hours under a steady load: does an agent grow, los
 
     python -m benchmarks.endurance [--minutes 120] [--instances 20000] [--program PATH] [--output DIRECTORY]
 
-The clients of `production` and the churn of `soak` run together, at fixed rates. Without --program, a copy of this
-checkout is installed first. Envoy must be on the PATH. Every minute an agent is killed. The gossip key is rotated every
-six minutes. Leaf certificates last one hour. The mesh's root is rotated once, early, so that they also have to be
-renewed by their age.
+The clients of `production` and the churn of `soak` run together, at fixed rates, with requests that must fail and with
+two Python services in the mesh. Without --program, a copy of this checkout is installed first. The run needs the extra
+`dev`, Vault and MinIO. Every minute an agent is killed. A backup goes to S3 every three minutes, and the gossip key is
+rotated every six. Leaf certificates last one hour. The mesh's root is rotated once, from the built-in CA to Vault. That
+happens early, so that the certificates also have to be renewed by their age.
 
 The first server and the first client agent are never killed, and are sampled every few seconds. This server leads,
 except that it hands over to another one for each kill of the leader. The medians of their memory, open files, threads,
 timers and data directory must grow by less than 2 % from the third quarter of the run to the fourth. A short run misses
 that, because the caches still fill. `endurance_samples` names two parts of these that have a fixed limit instead.
+At the end, each agent makes a full collection, and a table has the frozen garbage that it has freed.
 
 The output directory gets the samples, a plot, the tables, the errors and the logs. After SIGTERM, the counts until then
 are printed. The exit status is 1 if a limit is missed or something went wrong.
@@ -36,12 +38,10 @@ from contextlib import ExitStack, redirect_stdout
 from functools import partial
 from pathlib import Path
 
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
 from benchmarks.agents import ROOT, program_command
 from benchmarks.endurance_clients import SteadyClients
-from benchmarks.endurance_samples import SAMPLES_FILE, evaluate
+from benchmarks.endurance_programs import Programs
+from benchmarks.endurance_samples import SAMPLES_FILE, evaluate, print_garbage
 from benchmarks.production import (
     KILL_EVERY_SECONDS,
     ROLES,
@@ -77,12 +77,13 @@ class Operator:
     @ivar crashes: counts the agents that have ended by themselves.
     """
 
-    def __init__(self, datacenter: Datacenter, outages: Outages, clients: SteadyClients) -> None:
+    def __init__(self, datacenter: Datacenter, outages: Outages, clients: SteadyClients, vault: dict[str, str]) -> None:
         self.done: Counter[str] = Counter()
         self.crashes = 0
         self._datacenter = datacenter
         self._outages = outages
         self._clients = clients
+        self._vault = vault
         self._server = clients.spared[0]
 
     def run(self, seconds: float) -> None:
@@ -156,11 +157,8 @@ class Operator:
 
     def _rotate_root(self) -> None:
         api = self._datacenter.connect(self._server)
-        old, configuration = api.get("connect/ca/roots")["ActiveRootID"], api.get("connect/ca/configuration")
-        key = ec.generate_private_key(ec.SECP256R1())
-        pem = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
-        configuration["Config"] |= {"PrivateKey": pem.decode(), "RootCert": ""}
-        api.put("connect/ca/configuration", configuration)
+        old = api.get("connect/ca/roots")["ActiveRootID"]
+        api.put("connect/ca/configuration", {"Provider": "vault", "Config": {**self._vault, "LeafCertTTL": "1h"}})
         wait_for(lambda: api.get("connect/ca/roots")["ActiveRootID"] != old, "the new root")
 
 
@@ -183,16 +181,17 @@ def install_copy(directory: Path) -> str:
     shutil.copytree(ROOT, source, ignore=shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "build", "tests"))
     program = str(environment / "bin" / "txconsul")
     subprocess.run([sys.executable, "-m", "venv", environment], check=True)
-    install = [environment / "bin" / "pip", "install", "--quiet", "-c", ROOT / ".ci" / "constraints.txt", source]
-    subprocess.run(install, env=program_environment(program), check=True)
+    install = [environment / "bin" / "pip", "install", "--quiet", "-c", ROOT / ".ci" / "constraints.txt"]
+    subprocess.run([*install, f"{source}[aws,uvicorn]"], env=program_environment(program), check=True)
     return program
 
 
-def run(datacenter: Datacenter, instances: int, seconds: float, output: Path) -> bool:
+def run(datacenter: Datacenter, programs: Programs, instances: int, seconds: float, output: Path) -> bool:
     """Run the clients and the operator, print the tables, and return whether all limits were kept."""
+    vault = programs.start_vault()
     outages, start = Outages(), time.time()
-    clients = SteadyClients(datacenter, outages, instances, output, seconds)
-    operator = Operator(datacenter, outages, clients)
+    clients = SteadyClients(datacenter, programs, outages, instances, output, seconds)
+    operator = Operator(datacenter, outages, clients, vault)
     is_complete = False
     with clients.running():
         try:
@@ -206,13 +205,17 @@ def run(datacenter: Datacenter, instances: int, seconds: float, output: Path) ->
     time.sleep(5)  # for the last changes to reach the catalog and all servers
     figures, faults = count_results(datacenter, clients, outages, instances, start)
     figures |= {**operator.done, "certificates of the two sidecars": len(clients.certificates)}
+    figures["backups in the bucket"] = programs.count_backups()
     faults |= {"agents that ended by themselves": operator.crashes, "runs that ended early": int(not is_complete)}
     tables = io.StringIO()
     try:
         with redirect_stdout(tables):
             has_no_faults = report(figures, faults)
             print()
-            return evaluate(output) and has_no_faults
+            keeps_limits = evaluate(output)
+            print()
+            print_garbage(datacenter, output)
+            return keeps_limits and has_no_faults
     finally:
         print(tables.getvalue(), end="", flush=True)
         (output / "tables.md").write_text(tables.getvalue())
@@ -226,8 +229,8 @@ def main() -> int:
     default = ROOT / "build" / time.strftime("endurance-%Y%m%d-%H%M%S")
     parser.add_argument("--output", type=Path, default=default, metavar="DIRECTORY", help="by default below build/")
     arguments = parser.parse_args()
-    if shutil.which("envoy") is None:
-        parser.error("envoy is not on the PATH; the extra `envoy` has it")
+    if missing := [name for name in ("envoy", "vault", "minio") if shutil.which(name) is None]:
+        parser.error(f"not on the PATH: {', '.join(missing)}; the extra `envoy` and script/conda-packages have them")
     if (arguments.output / SAMPLES_FILE).exists():
         parser.error(f"{arguments.output} has the samples of another run")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -238,11 +241,14 @@ def main() -> int:
         datacenter = cleanup.enter_context(empty_datacenter(program, arguments.output))
         arguments.output.mkdir(parents=True, exist_ok=True)
         print(f"The agents run in {datacenter.directory}. The output goes to {arguments.output}.", flush=True)
-        datacenter.start(servers=3, clients=2, **SETTINGS)
+        programs = Programs(datacenter, cleanup)
+        backups = {"snapshot": {"interval": "3m"}, "aws_storage": programs.start_s3()}
+        datacenter.start(servers=3, clients=2, snapshot_agent=backups, **SETTINGS)
         fill_catalog(datacenter.connect(datacenter.clients[0]), arguments.instances)
         start_mesh(datacenter, cleanup)
+        programs.start_services()
         transfer_leadership(datacenter, datacenter.servers[0])
-        return not run(datacenter, arguments.instances, arguments.minutes * 60, arguments.output)
+        return not run(datacenter, programs, arguments.instances, arguments.minutes * 60, arguments.output)
 
 
 if __name__ == "__main__":

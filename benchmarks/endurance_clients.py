@@ -5,16 +5,18 @@ from __future__ import annotations
 import http.client
 import itertools
 import json
+import random
 import sys
 import time
 import uuid
 from base64 import b64decode
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks import soak
+from benchmarks.endurance_programs import Programs
 from benchmarks.endurance_samples import append_sample, take_sample
 from benchmarks.production import ENVOY_ADMIN_PORT, KILL_EVERY_SECONDS, ROLES
 from benchmarks.production_clients import Clients, Outages, Work
@@ -26,6 +28,15 @@ KEPT_SECONDS = len(ROLES) * KILL_EVERY_SECONDS
 #: Keys are used again, with new values. Each new leader keeps all tombstones for 15 minutes, so here none is reaped.
 KEYS = 20_000
 _TRANSACTION_OPERATIONS = 100
+#: Requests that fail: their method, path and body.
+_REFUSED = (
+    ("PUT", "kv/forbidden", b"x"),
+    ("PUT", "txn", b"[{"),
+    ("PUT", "session/create", b'{"Node": "unknown"}'),
+    ("GET", "kv/written/a?dc=unknown", None),
+    ("GET", "health/service/web?filter=(", None),
+    ("GET", "agent/connect/ca/leaf/forbidden", None),
+)
 
 
 class _Write(NamedTuple):
@@ -41,11 +52,14 @@ class SteadyClients(Clients):
     @ivar certificates: when each certificate of the sidecars expires, by its serial number.
     """
 
-    def __init__(self, datacenter: Datacenter, outages: Outages, instances: int, output: Path, seconds: float) -> None:
+    def __init__(
+        self, datacenter: Datacenter, programs: Programs, outages: Outages, instances: int, output: Path, seconds: float
+    ) -> None:
         """Prepare a run of so many seconds, which starts now. The samples go to the directory C{output}."""
         super().__init__(datacenter, outages, instances)
         self.spared = [datacenter.servers[0], datacenter.clients[0]]
         self.certificates: dict[str, float] = {}
+        self._programs = programs
         self._output = output
         self._seconds = seconds
         self._start = time.monotonic()
@@ -65,6 +79,8 @@ class SteadyClients(Clients):
             *[Work(self.certificate, agent, 10.0, ("envoy",)) for agent in self._datacenter.clients],
             Work(self.verification, server, 3.0, ("leader", "follower")),
             Work(self.churn, client, 1.0),
+            *[Work(self.refusal, agent, 0.5) for agent in self.spared],
+            *[Work(self.python_service, agent, 1.0, (agent.name,)) for agent in self._datacenter.clients],
         ]
 
     def key(self, agent: SecuredAgent, api: Connection) -> None:
@@ -124,6 +140,17 @@ class SteadyClients(Clients):
             if session["Name"].startswith("sessions-"):
                 api.put(f"session/destroy/{session['ID']}")
 
+    def refusal(self, agent: SecuredAgent, api: Connection) -> None:
+        """Send a request that must fail."""
+        request = random.choice(_REFUSED)
+        with suppress(RequestFailed):
+            api.request(*request)
+            raise ValueError(f"{request} has succeeded")
+
+    def python_service(self, agent: SecuredAgent, api: Connection) -> None:
+        """Call the agent's Python service through the mesh."""
+        self._programs.call_service(agent).raise_for_status()
+
     def certificate(self, agent: SecuredAgent, api: Connection) -> None:
         """Check that the agent's sidecar has a valid certificate. Its open connections would outlast an expired one."""
         with closing(http.client.HTTPConnection(agent.host, ENVOY_ADMIN_PORT, timeout=20)) as envoy:
@@ -141,5 +168,6 @@ class SteadyClients(Clients):
     def sample(self, agent: SecuredAgent, api: Connection) -> None:
         """Measure the agent, and append the sample to the file."""
         sample = take_sample(agent, api, self._datacenter.management)
+        sample["services"] = round(self._programs.services_mb(), 2)
         progress = {"seconds": round(time.monotonic() - self._start, 1), "actions": self.count_actions()}
         append_sample(self._output, {**progress, "duration": self._seconds, **sample})

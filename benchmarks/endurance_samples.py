@@ -24,7 +24,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from benchmarks.secured import Connection, SecuredAgent
+from benchmarks.report import print_header, print_row
+from benchmarks.secured import Connection, Datacenter, SecuredAgent
 
 Sample = dict[str, Any]
 
@@ -33,6 +34,7 @@ GROWTH_PERCENT_MAX = 2.0
 #: A quarter with a longer time without a sample has no median.
 GAP_SECONDS_MAX = 120.0
 _TIMERS = re.compile(r"^(\d+) goroutine\n    (\S+).*\n    waits for its time$", re.M)
+_GARBAGE = re.compile(r"^(\d+) objects, (\d+) space\n    (\S+)$", re.M)
 _QUERY_TIMER = "BlockingQuery._on_timeout"
 _COLOURS = ("#0072b2", "#d55e00")
 
@@ -67,6 +69,7 @@ _UNLIMITED = (
     Quantity("caches", "caches, MiB"),
     Quantity("blocks", "Python's memory blocks, thousands"),
     Quantity("cpu", "CPU, % of a core"),
+    Quantity("services", "both Python services, MiB"),
     Quantity("rate", "actions of all clients a second"),
 )
 
@@ -121,6 +124,19 @@ def take_sample(agent: SecuredAgent, api: Connection, token: str) -> Sample:
         "bytes_by_cache": caches,
         "bytes_by_folder": sizes,
     }
+
+
+def print_garbage(datacenter: Datacenter, directory: Path) -> None:
+    """Let each agent make a full collection, and print its frozen garbage. The directory gets the whole profiles."""
+    print_header("agent", "frozen garbage: objects", "KiB", "the largest types")
+    for agent in datacenter.agents:
+        text = datacenter.connect(agent).send("GET", "/debug/pprof/garbage?debug=1").decode()
+        (directory / f"{agent.name}-garbage.txt").write_text(text)
+        rows = _GARBAGE.findall(text)
+        objects, size = (sum(int(row[column]) for row in rows) for column in (0, 1))
+        largest = ", ".join(f"{count} {name}" for count, _, name in rows[:3])
+        cells = (f"{objects:,}", f"{size / 1024:,.0f}", largest) if text else ("unknown",) * 3  # releases before 0.7.0
+        print_row(agent.name, *cells)
 
 
 def append_sample(directory: Path, sample: Sample) -> None:
