@@ -297,14 +297,15 @@ class HTTPConnection:
             return
         reader, factory = self._reader, self.factory
         if self._stream is not None:
+            self._end_request_deadline()
             self._set_reading()
             self._advance()
             return
         if self._closing:
             if not self._queue:
                 self._finish()
-            elif self._timing is factory.slow_heads or self._timing is factory.slow_bodies:
-                self._set_deadline(None)
+            else:
+                self._end_request_deadline()
             return
         needs_data = False
         if turn_over and not reader.empty:
@@ -326,9 +327,15 @@ class HTTPConnection:
                 self._set_deadline(factory.slow_bodies)
             elif self._timing is not factory.slow_heads:
                 self._set_deadline(factory.slow_heads)
-        elif self._timing in (factory.slow_heads, factory.slow_bodies, factory.handshaking):
-            self._set_deadline(None)
+        else:
+            self._end_request_deadline()
         self._set_reading()
+
+    def _end_request_deadline(self) -> None:
+        """Stop the time limit for the arrival of a request. It does not apply to the response."""
+        factory = self.factory
+        if self._timing in (factory.slow_heads, factory.slow_bodies, factory.handshaking):
+            self._set_deadline(None)
 
     def _wait_for_sink(self) -> None:
         sink_ready = self._reader.waiting
