@@ -17,7 +17,7 @@ def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> APIRes
     """An agent's answer. Header names have underscores for dashes."""
     data = body.encode() if isinstance(body, str) else body
     if status == 404:
-        headers.setdefault("X_Consul_Default_Acl_Policy", "allow")
+        headers = {"X_Consul_Default_Acl_Policy": "allow", **headers}
     return APIResponse(
         status, {name.lower().replace("_", "-"): value for name, value in headers.items()}, BytesIO(data)
     )

@@ -13,7 +13,7 @@ from random import Random
 from unittest import SkipTest
 
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
-from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, environment, until
+from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, environment, fetch, until
 from txconsul.http2.frames import PREFACE
 
 REQUEST = b"GET /v1/kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -78,6 +78,12 @@ class HTTPSTests(ProcessTestCase):
                 break
             got += piece
         return got
+
+    def test_plainRequest(self) -> None:
+        """A request without TLS gets status 400 with the reason, and has no effect."""
+        self.serve()
+        response = fetch(self.host, self.port, "DELETE", "/v1/kv/a")
+        self.assertEqual((response.status, b"https://" in response.body, self.value("a") is None), (400, True, False))
 
     def test_curl(self) -> None:
         """curl works with the authority's certificate, with TLS 1.2 and 1.3, but not with older versions."""

@@ -16,7 +16,7 @@ from urllib.parse import quote, quote_plus
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.net.http.agent_settings import ClientSettings, is_from_agent
+from txconsul.net.http.agent_settings import ClientSettings, denies_by_default, is_from_agent
 from txconsul.net.http.errors import TransportFailed
 
 #: Characters that Go does not escape in a path.
@@ -53,6 +53,10 @@ class StatusError(ApiError):
         text = re.sub("(rpc error making call: ){2,}", r"\1", text)  # each server that forwards a call adds it
         super().__init__(f"Unexpected response code: {status} ({text})", error_prefix)
         self.status = status
+
+
+class NoResponse(ApiError):
+    """The agent cannot be reached, or has not responded."""
 
 
 class Source(Protocol):
@@ -190,12 +194,13 @@ class APIClient:
     Makes requests to one agent.
 
     @ivar has_hidden_results: a response has lacked results that the token may not read.
+    @ivar may_need_token: a list was empty without a token, while ACLs deny by default.
     """
 
     def __init__(self, settings: ClientSettings, transport: Transport) -> None:
         self._settings = settings
         self._transport = transport
-        self.has_hidden_results = False
+        self.has_hidden_results = self.may_need_token = False
 
     def call(
         self,
@@ -223,6 +228,8 @@ class APIClient:
         if response.status not in allowed or (response.status == 404 and not is_from_agent(response.headers)):
             text = response.read().decode("utf-8", "replace").strip()
             raise StatusError(response.status, text, error_prefix)
+        if method == "GET" and not self._settings.token and denies_by_default(response.headers):
+            self.may_need_token |= _is_empty_list(response, params or {})
         return response
 
     def _exchange(self, request: APIRequest, error_prefix: str) -> APIResponse:
@@ -232,7 +239,7 @@ class APIClient:
                 response = self._transport(request)
             except TransportFailed as error:
                 text = f"{request.method.capitalize()} {go_quoted(request.url)}: {error}"
-                raise ApiError(text, error_prefix) from None
+                raise NoResponse(text, error_prefix) from None
             target = response.headers.get("location", "")
             repeatable = request.body is None or isinstance(request.body, bytes)
             if response.status not in _REDIRECTS or not repeatable or not _is_path(target):
@@ -257,6 +264,13 @@ class APIClient:
             target += "?" + query
         url = f"{settings.scheme}://{settings.host}{target}"
         return APIRequest(method, target, url, {**headers, **settings.credentials}, body)
+
+
+def _is_empty_list(response: APIResponse, params: Params) -> bool:
+    """Return whether a list has no item, without reading it. It is then C{[]}, C{{}} or C{null}, or 404 for keys."""
+    if response.status == 404:
+        return "recurse" in params or "keys" in params
+    return response.headers.get("content-length") in ("2", "3", "4", "5")  # it may end with a newline
 
 
 def _is_path(target: str) -> bool:

@@ -30,7 +30,38 @@ _HELP = ("-h", "-help", "--help")
 _VERSION = ("-v", "-version", "--version")
 _COMPLETION = {"autocomplete-install", "autocomplete-uninstall"}
 #: The last words of the commands that list or export. They say if results were hidden.
-_LISTING = {"list", "export", "get", "match", "members", "nodes", "services", "exported-services", "imported-services"}
+_LISTING = {
+    "list",
+    "export",
+    "get",
+    "match",
+    "members",
+    "nodes",
+    "services",
+    "exported-services",
+    "imported-services",
+    "maint",
+    "watch",
+}
+_NO_TOKEN = "Warning: no token was given, so ACLs may hide results. Set CONSUL_HTTP_TOKEN, or use -token."
+#: Flags with which a command line begins that is meant to start an agent.
+_AGENT_FLAGS = {
+    "server",
+    "dc",
+    "dev",
+    "secure",
+    "data-dir",
+    "config-file",
+    "config-dir",
+    "retry-join",
+    "invitation-file",
+}
+_START_AGENT = """These are flags of an agent. Start one with either of these commands:
+
+    twist txconsul --server --dc dc1
+    txconsul agent -server -bootstrap -ui -datacenter=dc1 -data-dir=txconsul-data
+
+Add --help to see all their flags."""
 
 Table = Mapping[tuple[str, ...], CommandRow]
 
@@ -65,6 +96,9 @@ def dispatch(
         return configure(completion_flags.pop(), environment, stdout, stderr)
     wants_help = any(word in _HELP for word in words[:end])
     name = _find_command(words[at:end], table)
+    if name is None and any(word.lstrip("-").partition("=")[0] in _AGENT_FLAGS for word in before):
+        write_line(stderr, _START_AGENT)
+        return UNKNOWN_COMMAND
     if name is None:
         only_help = wants_help and at == end
         if at < end:
@@ -99,6 +133,8 @@ def dispatch(
         )
         if any(client.has_hidden_results for client in clients):
             write_line(stderr, "Warning: some results are hidden, since the token may not read them.")
+        elif any(client.may_need_token for client in clients):
+            write_line(stderr, _NO_TOKEN)
     if status == SHOW_HELP:
         if arguments and not arguments[0].startswith("-") and _subcommands(name, table):
             write_line(stderr, f"{_unknown_command_message(arguments[0], name, table)}\n")

@@ -6,8 +6,10 @@ import os
 import stat
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from io import UnsupportedOperation
-from typing import BinaryIO, cast
+from typing import BinaryIO, TextIO, cast
 
 from txconsul.system.files import sync
 
@@ -28,6 +30,25 @@ def replace_file(old: str | bytes, new: str | bytes) -> None:
         except PermissionError:
             time.sleep(seconds)
     return os.replace(old, new)
+
+
+@contextmanager
+def secret_file(name: str) -> Iterator[TextIO]:
+    """
+    Yield a new file that only its owner may read. It gets the name in one step, and only if the block succeeds.
+
+    @raise OSError: it cannot be written.
+    """
+    temporary = os.fsencode(f"{name}.tmp")
+    with suppress(FileNotFoundError):  # a leftover would keep its mode
+        os.remove(temporary)
+    try:
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:
+            yield file
+        replace_file(temporary, os.fsencode(name))
+    finally:
+        with suppress(OSError):
+            os.remove(temporary)
 
 
 def sync_folder(path: bytes) -> None:

@@ -162,7 +162,7 @@ GROUP_HELP = {
   An invitation is all that a new agent needs to join a cluster that was started
   with -secure.
 
-      $ txconsul invite create -server > invitation
+      $ txconsul invite create -server -output invitation
 """,
     "kv": """
   Reads and writes the key-value store.

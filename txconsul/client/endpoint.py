@@ -12,7 +12,7 @@ from twisted.internet.interfaces import IProtocol, IProtocolFactory, IStreamClie
 from zope.interface import implementer
 
 from txconsul.client.client import Client
-from txconsul.client.reads import Consistency, ReadOptions
+from txconsul.client.reads import Consistency, ReadOptions, ResultList
 from txconsul.client.services import Instance
 from txconsul.errors import TxconsulError, several
 from txconsul.net.dialing import CannotDial, DialTarget, dial
@@ -94,8 +94,9 @@ class ServiceEndpoint:
                 return await dial_instance(instance, factory)
             except CannotDial as error:
                 failures.append(f"{instance.id} on {instance.node}: {error}")
+        hint = instances._acl_hint if isinstance(instances, ResultList) else ""
         raise NoInstance(
-            f"{description}: {several(failures)}" if failures else f"{description} has no healthy instance"
+            f"{description}: {several(failures)}" if failures else f"{description} has no healthy instance{hint}"
         )
 
     async def _find_instances(self) -> tuple[Iterable[Instance], Dial]:

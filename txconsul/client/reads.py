@@ -52,6 +52,8 @@ class ResultList(list[T]):
     """
 
     age = 0.0
+    #: For an error about an empty list: the end of a sentence that says why ACLs may have hidden results.
+    _acl_hint = ""
 
 
 class ReadOptions:

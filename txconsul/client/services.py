@@ -18,6 +18,7 @@ from txconsul.client.reads import Consistency, ReadOptions, ResultList, age_of, 
 from txconsul.client.registration import DRAIN, TTL, Registration
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import api_path
+from txconsul.net.http.agent_settings import denies_by_default
 from txconsul.net.http.response import Response
 from txconsul.watches.plan import Plan
 
@@ -139,9 +140,14 @@ class Services(Part[Mode]):
         if port:
             await named_ports.require_support(self._connection, response, datacenter)
         try:
-            return with_age(_to_instances(_instance_fields(json.loads(response.body), port)), age_of(response))
+            instances = with_age(_to_instances(_instance_fields(json.loads(response.body), port)), age_of(response))
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise ClientError(f"the agent's response is not a list of instances: {error!r}") from None
+        if is_filtered(response) and not instances:
+            instances._acl_hint = " that the token may read: it needs the permissions service:read and node:read"
+        elif denies_by_default(response.headers) and not self._connection.has_token:
+            instances._acl_hint = " that can be read without a token. ACLs deny by default: set CONSUL_HTTP_TOKEN"
+        return instances
 
     @checked
     def watch(

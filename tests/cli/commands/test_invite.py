@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -25,6 +26,27 @@ class InviteTests(SynchronousTestCase):
         self.assertEqual(bodies, [{"Role": "client", "Uses": 1, "TTL": "1h0m0s"}])
         self.assertIn("one client agent of dc1, until 2030-01-02T03:04:05Z", outcome.err)
         self.assertNotIn("the-line", outcome.err)
+
+    def test_output(self):
+        """Only the owner can read the file, whatever was there before. Nothing is printed."""
+        path = Path(self.mktemp())
+        for earlier in (path, path.with_suffix(".tmp")):
+            earlier.touch(0o644)
+        outcome, _ = create(f"-output={path}")
+        self.assertEqual((outcome.out, path.read_text(), path.stat().st_mode & 0o777), (b"", "the-line\n", 0o600))
+
+    def test_wrongOutput(self):
+        """No invitation is made if its file cannot be written."""
+        for name in (f"{self.mktemp()}/missing", "."):
+            outcome, bodies = create(f"-output={name}")
+            self.assertEqual((outcome.status, bodies), (1, []))
+            self.assertIn(name, outcome.err)
+
+    def test_refusedOutput(self):
+        """A refusal leaves the earlier file, and no other."""
+        (path := Path(self.mktemp())).write_text("earlier")
+        invoke("invite", "create", f"-output={path}", agent=FakeAgent({"PUT /v1/invitation": answer("denied", 403)}))
+        self.assertEqual([one.read_text() for one in path.parent.iterdir()], ["earlier"])
 
     def test_roles(self):
         """The hint has the flags for the role."""

@@ -246,6 +246,12 @@ class WatchTests(TransportTestCase):
         self.open()
         self.assertIn("Permission denied", str(self.assertRaises(NoHealthyInstance, self.request)))
 
+    def test_noToken(self) -> None:
+        """If ACLs deny by default, the error of a caller without a token mentions that."""
+        self.started(acl={"enabled": True, "default_policy": "deny"})
+        self.open()
+        self.assertIn("without a token", str(self.assertRaises(NoHealthyInstance, self.request)))
+
     def test_fork(self) -> None:
         """A child process has watches of its own."""
         self.started()

@@ -44,7 +44,7 @@ from txconsul.language.host_port import join_address
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun
-from txconsul.records.operator.client_problems import OPEN_PERMISSIONS, REMOVED_AGENT, ProblemGroup
+from txconsul.records.operator.client_problems import OPEN_PERMISSIONS, REMOVED_AGENT, SECOND_FOUNDER, ProblemGroup
 from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState
 from txconsul.records.operator.doctor import (
     ISSUED_CERTIFICATE,
@@ -197,7 +197,7 @@ class Reporter:
         self._compare_files()  # in the same thread as the measurement, so it ends before that
         measuring = self._disk_usage.measure()
         pinging, measuring_links = Deferred.fromCoroutine(self._ping_again()), self.links.measure()
-        searching = Deferred.fromCoroutine(find_obstacle(self._pools))
+        searching = Deferred.fromCoroutine(self._find_obstacle())
         clients, missed = self.clients, self._missed_servers()
         summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
         probing, asking = self.outcomes.run(), self._datacenters.links()
@@ -280,6 +280,12 @@ class Reporter:
         found = await server.slices.queue(open_permissions_in_steps(server.store.intentions.each()))
         return (OPEN_PERMISSIONS,) * bool(found)
 
+    async def _find_obstacle(self) -> str:
+        """Return the code of L{find_obstacle}. The only member of a secured cluster cannot have outdated keys."""
+        obstacle, server = await find_obstacle(self._pools), self._server
+        leads_alone = server is not None and server.status.is_leader and len(self._pools.lan.core.members) == 1
+        return SECOND_FOUNDER if obstacle and leads_alone and self._configuration.is_secured else obstacle
+
     async def report_alone(self) -> AgentReport:
         """
         Return a short report about this agent for the doctor, without the help of any server. Use this when the agent
@@ -291,7 +297,7 @@ class Reporter:
         certificates, issued = [*self.certificates()], self._tls.certificate
         if self._configuration.tls.automatic and issued is not None:
             certificates.append(lifetime(ISSUED_CERTIFICATE, issued))
-        obstacle = await find_obstacle(self._pools)
+        obstacle = await self._find_obstacle()
         name = self._configuration.node_name
         return AgentReport(
             node=name,

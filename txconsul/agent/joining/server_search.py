@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 from random import Random
 
 from twisted.application.service import Service
@@ -43,6 +44,8 @@ ROUND_SECONDS, SECONDS_PER_MEMBER = 1.5, 0.1
 ADDRESSES_MAX = 5
 #: The least seconds between two searches of a program or a cloud provider, and the same after it has failed.
 DISCOVERY_SECONDS, DISCOVERY_FAILED_SECONDS = 3.0, 30.0
+#: A client agent warns when it has had no server for so many seconds. Agents often start before their servers.
+WARNING_SECONDS = 15.0
 
 HostPort = tuple[str, int]
 #: Returns addresses at which servers may gossip. It may raise L{TxconsulError}.
@@ -89,6 +92,8 @@ class ServerSearch(Service):
         self._alarm = Alarm(pools.lan.clock, self._search)
         self._asking: dict[AddressSource, Deferred[None]] = {}
         self._is_scheduled = self._was_lost = self._was_waiting = False
+        #: When to warn of the missing servers; infinite after the warning, and None while there is a server.
+        self._warn_at: float | None = None
         pools.listen(self._on_event)
 
     def startService(self) -> None:
@@ -153,6 +158,7 @@ class ServerSearch(Service):
         if is_lost and not self._was_lost:
             _log.info("Searching for servers every few seconds")
         self._was_lost = is_lost
+        self._warn_if_alone(is_alone)
         if not is_lost:
             lan.forget_missing_members()
         else:
@@ -166,6 +172,23 @@ class ServerSearch(Service):
             if source not in self._asking:
                 asking = self._asking[source] = in_background(self._ask(source), _log, "A search for servers failed")
                 asking.addCallback(self._on_asked, source)
+
+    def _warn_if_alone(self, is_alone: bool) -> None:
+        """Warn once when a client agent has been without servers for a while."""
+        core, now = self._pools.lan.core, self._pools.lan.clock.seconds()
+        servers = [server.name for server in core.members.servers()]
+        if not is_alone or core.name in servers:
+            self._warn_at = None
+        elif self._warn_at is None:
+            self._warn_at = now + WARNING_SECONDS
+        elif now >= self._warn_at:
+            self._warn_at = inf
+            _log.warn(
+                "This client agent has no server, so requests for the cluster fail. {advice}",
+                advice="Check that the servers run, and that this agent reaches their gossip port"
+                if servers or self._sources
+                else "Name an agent of the cluster with -retry-join. To run a server here instead, add -server",
+            )
 
     def _on_asked(self, _: None, source: AddressSource) -> None:
         del self._asking[source]

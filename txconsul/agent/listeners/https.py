@@ -15,6 +15,9 @@ from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
 from txconsul.net.tls.contexts import RenewableOptions, server_options, version_arguments
 
 _HTTP1, _HTTP2 = b"http/1.1", b"h2"
+_USE_HTTPS = b"Client sent an HTTP request to an HTTPS server. Begin the address with https://\n"
+#: The response to a request without TLS. Its first sentence is that of Go's server, which users search for.
+PLAIN_RESPONSE = b"HTTP/1.0 400 Bad Request\r\nContent-Length: %d\r\n\r\n%b" % (len(_USE_HTTPS), _USE_HTTPS)
 #: The files from which options were made, and their C{verify_incoming}. A TLS context does not tell them.
 _FILES: WeakKeyDictionary[CertificateOptions, tuple[Identity, bool]] = WeakKeyDictionary()
 

@@ -21,7 +21,13 @@ from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.dns import dns_server, reloadable_dns
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.http import ui_url
-from txconsul.agent.listeners.https import HTTPSOptions, ListenerCertificates, certificates_of, serves_envoys
+from txconsul.agent.listeners.https import (
+    PLAIN_RESPONSE,
+    HTTPSOptions,
+    ListenerCertificates,
+    certificates_of,
+    serves_envoys,
+)
 from txconsul.agent.listeners.limited_network import LimitedNetwork
 from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
@@ -161,8 +167,9 @@ class Listeners:
 
                 self._https_renewal = ServerCertificateRenewal(self._server, self._environment.now_utc, self._https.use)
                 self._https_renewal.startService()
-            secure = wrap(self._https, http, self._network.clock)
-            self._network.reserves.append((secure, wrap(self._https, http.reserve, self._network.clock)))
+            secure = wrap(self._https, http, self._network.clock, PLAIN_RESPONSE)
+            reserve = wrap(self._https, http.reserve, self._network.clock, PLAIN_RESPONSE)
+            self._network.reserves.append((secure, reserve))
             for address in wildcard_last(config.https_addresses):
                 await self._ports.listen("HTTPS", address, secure)
         if url := ui_url(config):

@@ -244,7 +244,8 @@ class SecuredAgent:
                 directory=shlex.quote(os.path.abspath(directory)),
             )
         _log.info(
-            "To add a server, type: txconsul invite create -server > invitation (without -server: a client agent)."
+            "To add a server, type: txconsul invite create -server -output invitation"
+            " (without -server: a client agent)."
             " Then start it with -invitation-file invitation"
         )
 

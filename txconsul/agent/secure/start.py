@@ -161,6 +161,12 @@ class SecuredStart:
         configuration = self._configuration
         founding = self._new_founding(file, configuration.datacenter, configuration.domain.lower())
         _log.info("Making a secured cluster: datacenter={datacenter}", datacenter=configuration.datacenter)
+        if configuration.retry_join:
+            _log.warn(
+                "This server has no invitation, so it founds a new cluster, and retry_join cannot join another one."
+                " That is right only for the first server. To add a server, run 'txconsul invite create -server' at the"
+                " first, and start this one with an empty data directory and -invitation-file instead of -secure"
+            )
         return replace(with_founding(file, founding, configuration.datacenter), is_founder=True)
 
     async def _found_secondary(self, file: AgentFile, invitation: Invitation) -> AgentFile:

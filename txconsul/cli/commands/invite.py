@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import json
+import os
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 
 from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.files import secret_file
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.language.duration import format_duration
 from txconsul.language.go.flags import BOOL, DURATION, INT, LIST, STRING, Flag
 from txconsul.language.go.quote import quote
+from txconsul.net.os_errors import file_error
 
 _PATH = "/v1/invitation"
 _FORMAT = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
@@ -38,6 +42,7 @@ _SECOND = 1_000_000_000
         "May be repeated.",
     ),
     Flag("description", STRING, 'What the invitation is for. "invite list" shows it.'),
+    Flag("output", STRING, "Write the invitation to this `file` with mode 0600, instead of printing it."),
     _FORMAT,
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
@@ -50,7 +55,7 @@ def create(call: Call) -> None:
       cluster. The line has a secret, and cannot be shown again. The token needs
       acl:write.
 
-          $ txconsul invite create -server > invitation
+          $ txconsul invite create -server -output invitation
 
       Copy the file to the new machine, and start the agent there:
 
@@ -64,17 +69,37 @@ def create(call: Call) -> None:
     """
     call.limit_arguments(0)
     as_json, body = call.wants_json(), _request_body(call)
+    with _output(call) as write:
+        created = _create(call, body)
+        write(json.dumps(created, indent=4) if as_json else str(created.get("Invitation")))
+    if not as_json:
+        call.print_error(_next_step(created))
+
+
+@contextmanager
+def _output(call: Call) -> Iterator[Callable[[str], object]]:
+    """Yield the function that writes the invitation. A wrong path fails before an invitation is made for nothing."""
+    name = call.flags["output"]
+    if not name:
+        yield call.print
+        return
+    if os.path.islink(name) or (os.path.exists(name) and not os.path.isfile(name)):
+        raise Failed(f"-output {name} is not a regular file. Without -output, the invitation is printed")
+    try:
+        with secret_file(name) as file:
+            yield lambda text: file.write(f"{text}\n")
+    except OSError as error:
+        raise Failed(f"Error writing the invitation: {file_error(error, name)}") from None
+
+
+def _create(call: Call, body: Mapping[str, object]) -> Mapping[str, object]:
     error_prefix = "Error creating the invitation" + (" in the primary datacenter" if "Datacenter" in body else "")
     created = call.client().call("PUT", _PATH, body=body, error_prefix=error_prefix).fields()
     if "TakeOverAfter" in body and not created.get("TakeOverAfter"):
         path = api_path(_PATH, str(created.get("ID")))
         call.client().call("DELETE", path, error_prefix="Error deleting an invitation that lacks -take-over-after")
         raise Failed("-take-over-after needs txconsul 0.6.0 or later at this agent and at all servers")
-    if as_json:
-        call.print(json.dumps(created, indent=4))
-        return
-    call.print(str(created.get("Invitation")))
-    call.print_error(_next_step(created))
+    return created
 
 
 def _request_body(call: Call) -> dict[str, object]:

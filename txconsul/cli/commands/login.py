@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.acl.object_requests import Item, call_api
-from txconsul.cli.files import replace_file
+from txconsul.cli.files import secret_file
 from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import KEY_VALUES, OPTIONAL_BOOL, STRING, Flag
@@ -20,10 +20,8 @@ _LOGOUT_SUFFIX = ".oidc-logout"
 
 def _write(name: str, secret: str) -> None:
     """Write a secret in one step, into a file that only its owner may read."""
-    temporary = os.fsencode(f"{name}.tmp")
-    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="utf-8") as file:
+    with secret_file(name) as file:
         file.write(secret)
-    replace_file(temporary, os.fsencode(name))
 
 
 def _remove(name: str) -> None:

@@ -138,8 +138,9 @@ class Attempts:
             return address
         wanted = {"tag": name.tag, "port": name.port, "dc": name.datacenter}
         service = f"service {name.name!r}" + "".join(f" {key}={value}" for key, value in wanted.items() if value)
-        cause = f"cannot be looked up: {result}" if isinstance(result, str) else "has no healthy instance"
-        raise Unavailable(f"{service} {cause}")
+        if isinstance(result, str):
+            raise Unavailable(f"{service} cannot be looked up: {result}")
+        raise Unavailable(f"{service} has no healthy instance{self._instances.acl_hint}")
 
     def after(self, error: Exception, *, is_unsent: bool, is_lost: bool) -> Address:
         """

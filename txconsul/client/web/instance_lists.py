@@ -58,9 +58,11 @@ class InstanceList:
     @ivar ready: is done as soon as there are instances or an error. Those who wait for it cannot cancel it.
     @ivar result: the last known instances, or why there are none.
     @ivar destination: what the other side must prove to be, if these are instances in the mesh.
+    @ivar acl_hint: the end of a sentence that says why ACLs may have hidden instances.
     """
 
     destination: MeshDestination | None = None
+    acl_hint = ""
 
     def __init__(self, failed: RecentFailures) -> None:
         self.failed = failed
@@ -71,6 +73,8 @@ class InstanceList:
     def update(self, result: Sequence[Instance] | str) -> None:
         """Replace the result."""
         self.result = result
+        if result and not isinstance(result, str):  # so ACLs do not hide this service
+            self.acl_hint = ""
         if not self.ready.done():
             self.ready.set_result(None)
 
@@ -178,6 +182,7 @@ class _Watches:
                 if isinstance(found.result, str):
                     # A watch would wait for an agent that is down, and requests would not learn the cause.
                     instances = await services.healthy(name, tag=tag, datacenter=datacenter, consistency="stale")
+                    found.acl_hint = instances._acl_hint
                     if instances:  # otherwise the watch tells whether a permission is missing
                         found.update(instances)
                 watch = services.watch(name, tag=tag, datacenter=datacenter, consistency="stale")

@@ -124,6 +124,11 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
     )
 
 
+def denies_by_default(headers: Mapping[str, str]) -> bool:
+    """Return whether a response says that ACLs deny by default. A caller without a token is told no more than that."""
+    return headers.get("x-consul-default-acl-policy") == "deny"
+
+
 def is_from_agent(headers: Iterable[str]) -> bool:
     """Whether these headers, in lower case, are from an agent's API. Only then does 404 mean "no such thing"."""
     return any(name.startswith("x-consul-") for name in headers)

@@ -231,11 +231,19 @@ class RenewableOptions:
         return SSL.Connection(self.options.getContext(), None)
 
 
-def wrap(options: CertificateOptions | RenewableOptions, factory: IProtocolFactory, clock: IReactorTime) -> TLSFactory:
+def wrap(
+    options: CertificateOptions | RenewableOptions,
+    factory: IProtocolFactory,
+    clock: IReactorTime,
+    plain_response: bytes = b"",
+) -> TLSFactory:
     """
     Wrap the factory of a listener in TLS.
 
     @param options: see L{server_options}.
     @param clock: an L{IReactorTime}.
+    @param plain_response: see L{txconsul.net.tls.transport.TLSTransport}.
     """
-    return TLSFactory(options, factory, is_client=False, handshakes=HandshakeQueue(clock))
+    return TLSFactory(
+        options, factory, is_client=False, handshakes=HandshakeQueue(clock), plain_response=plain_response
+    )

@@ -69,6 +69,7 @@ class TLSTransport:
         "_is_producer_paused",
         "_is_pulling",
         "_is_queued",
+        "_plain_response",
         "_producer",
         "_protocol",
         "_read_ended",
@@ -86,9 +87,21 @@ class TLSTransport:
     transport: IStreamTransport
 
     def __init__(
-        self, creator: Creator, protocol: IProtocol, *, is_client: bool, handshakes: HandshakeQueue | None = None
+        self,
+        creator: Creator,
+        protocol: IProtocol,
+        *,
+        is_client: bool,
+        handshakes: HandshakeQueue | None = None,
+        plain_response: bytes = b"",
     ) -> None:
-        """@param handshakes: None to do each step of the handshake as soon as its bytes arrive."""
+        """
+        Prepare TLS for one connection.
+
+        @param handshakes: None to do each step of the handshake as soon as its bytes arrive.
+        @param plain_response: for a client that begins with a capital letter, as plain HTTP does and TLS never.
+        """
+        self._plain_response = plain_response
         self.disconnecting = False
         self._creator = creator
         self._protocol = protocol
@@ -131,7 +144,10 @@ class TLSTransport:
         if self._is_over or self._read_ended:
             return
         if not self._is_established:
-            if data:
+            if self._plain_response and not self._has_begun and data[:1].isupper():
+                self.transport.write(self._plain_response)
+                self._close()
+            elif data:
                 self._connection.bio_write(data)
                 self._queue_step()
             return
@@ -427,9 +443,16 @@ class TLSFactory(FactoryWrapper):
     """Puts the protocols of another factory inside TLS; see L{TLSTransport} for the parameters."""
 
     def __init__(
-        self, creator: Creator, factory: IProtocolFactory, *, is_client: bool, handshakes: HandshakeQueue | None = None
+        self,
+        creator: Creator,
+        factory: IProtocolFactory,
+        *,
+        is_client: bool,
+        handshakes: HandshakeQueue | None = None,
+        plain_response: bytes = b"",
     ) -> None:
         super().__init__(factory)
+        self._plain_response = plain_response
         self._creator = creator
         self._is_client = is_client
         self._handshakes = handshakes
@@ -438,4 +461,10 @@ class TLSFactory(FactoryWrapper):
         protocol = self._factory.buildProtocol(addr)  # type: ignore[arg-type]
         if protocol is None:
             return None
-        return TLSTransport(self._creator, protocol, is_client=self._is_client, handshakes=self._handshakes)
+        return TLSTransport(
+            self._creator,
+            protocol,
+            is_client=self._is_client,
+            handshakes=self._handshakes,
+            plain_response=self._plain_response,
+        )

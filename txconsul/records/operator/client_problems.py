@@ -26,7 +26,7 @@ LOST_RAFT_DATA, FORMER_SERVER = "lost-raft-data", "former-server"
 LOST_DATA_FILES, LOST_REGISTRATION, LOST_SOCKET = "lost-data-files", "lost-registration", "lost-socket"
 UNSTORED_CHANGE, OTHER_CLUSTER = "unstored-change", "other-cluster"
 #: The codes that an agent finds only of itself, since no server takes its report.
-REMOVED_AGENT, WRONG_ADDRESS = "removed-agent", "wrong-address"
+REMOVED_AGENT, WRONG_ADDRESS, SECOND_FOUNDER = "removed-agent", "wrong-address", "second-founder"
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
 DUPLICATE_AGENT, OPEN_PERMISSIONS = "duplicate-agent", "open-permissions"

@@ -8,7 +8,7 @@ from math import inf
 from textwrap import fill
 from typing import Any
 
-from txconsul.cli.api_client import ApiError, StatusError
+from txconsul.cli.api_client import ApiError, NoResponse, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
 from txconsul.language.duration import SECOND, format_duration
@@ -24,6 +24,10 @@ _RETRYING_MAX = 5
 #: Stands for a space at which a line must not break.
 _JOINED = "\0"
 _OLDER_AGENT = "jobs, failed clients, removed servers, and the details of Consul's servers: this agent is an older one"
+_NO_AGENT = (
+    "No agent can be reached at this address. Start the agent, or read in its log why it has stopped.\n"
+    "To ask another agent, name it with -http-addr or CONSUL_HTTP_ADDR."
+)
 _CANNOT_COMPARE = (
     "Not compared: this agent, its server or the leader runs Consul or an older txconsul. Ask a newer server "
     "(-http-addr), and make it the leader: txconsul operator raft transfer-leader -id=ID"
@@ -59,6 +63,8 @@ def run(call: Call) -> int:
     with failing("Error examining the datacenter", ApiError):
         try:
             diagnosis = call.client().call("GET", "/v1/txconsul/diagnosis").fields()
+        except NoResponse as error:  # an error of TLS, for example, names its own cause
+            raise ApiError(f"{error}\n{_NO_AGENT}" if ": dial " in str(error) else str(error)) from None
         except StatusError as error:
             if error.status == 404:
                 raise Failed(

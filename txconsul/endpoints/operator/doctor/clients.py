@@ -88,6 +88,14 @@ _WORDS = {
         "Stop the agent, delete serf/*.keyring in its data directory, set encrypt to the key that the servers use, and "
         "start it.",
     ),
+    codes.SECOND_FOUNDER: (
+        "{} has founded a second cluster",
+        "{} is the only member of its own secured cluster, and tries to join agents of another one. A server that "
+        "starts with -secure and no invitation founds a new cluster, and two such clusters never merge.",
+        "To add it to the other cluster, run txconsul invite create -server there. Then start this server with an "
+        "empty data directory, and with -invitation-file instead of -secure; its present data is not taken along. "
+        "If it is to stay apart, correct its retry_join.",
+    ),
     codes.WRONG_ADDRESS: (
         "The advertised address of {} is wrong",
         "{} reaches other members, but cannot be reached at the address that it advertises, not even by itself. So "
@@ -101,6 +109,7 @@ _BROKEN = {
     codes.HANGING_DISK: conditions.disk,
     codes.REFUSED_CERTIFICATE: conditions.reachable,
     codes.WRONG_GOSSIP_KEY: conditions.reachable,
+    codes.SECOND_FOUNDER: conditions.reachable,
     codes.WRONG_ADDRESS: conditions.reachable,
 }
 
