@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred
 
 from http_reference.operations import OPERATIONS, READ, TEXT, Media, Omissible, Usage
 from http_reference.parameters import PARAMETERS
+from http_reference.permissions import PERMISSION_NOTES
 from http_reference.schemas import JSON, Schemas
 from txconsul import __version__
 from txconsul.api.actions import Action
@@ -117,6 +118,8 @@ def _operation(schemas: Schemas, usage: Usage, verb: str, path: str) -> JSON:
             "default": {"description": "An error, with its cause as text.", **_content(schemas, TEXT)},
         },
     }
+    if note := PERMISSION_NOTES.get(usage.request):
+        operation["x-permission-note"] = note
     if isinstance(usage.body, Omissible):
         operation["requestBody"] = {"required": False, **_content(schemas, usage.body.body)}
     elif usage.body is not None:

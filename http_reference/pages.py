@@ -7,6 +7,13 @@ from collections.abc import Iterator, Sequence
 from http_reference.schemas import JSON
 
 _FORMATS = {"go-duration": "duration", "date-time": "time"}
+_INTRODUCTION = """\
+This index of all routes is generated. [HTTP API](../http.md#reference) has what they share, and says how to build the
+pages with their parameters and examples.
+
+The permission is the least with which a route's example gets its whole response, when ACLs deny by default. `key:read`
+stands for a [rule](../acl.md#kinds-of-rules) of the kind `key` that grants `read` for each name in the request or its
+result. Without it, a request is refused, or a list leaves those names out."""
 
 
 def _type(schema: JSON) -> str:
@@ -41,10 +48,15 @@ def _body(message: JSON) -> str:
     return " or ".join(forms) or "empty"
 
 
+def _permission(operation: JSON) -> str:
+    names = " and ".join(f"`{name}`" for name in operation["x-permissions"]) or "none"
+    return "; ".join(filter(None, (names, operation.get("x-permission-note"))))
+
+
 def _operation(verb: str, path: str, operation: JSON) -> Iterator[str]:
     yield f"## `{verb.upper()} {path}`"
     yield operation["description"]
-    facts = []
+    facts = [f"- [Permission](index.md): {_permission(operation)}"]
     if body := operation.get("requestBody"):
         facts.append(f"- Body{'' if body['required'] else ' (optional)'}: {_body(body)}")
     for status, response in operation["responses"].items():
@@ -60,6 +72,7 @@ def _operation(verb: str, path: str, operation: JSON) -> Iterator[str]:
         if each["in"] == "query"
     ]
     yield _table(("parameter", "type", "meaning"), rows)
+    yield f"```console\n{operation['x-example']}\n```"
 
 
 def _record(name: str, schema: JSON) -> Iterator[str]:
@@ -82,9 +95,20 @@ def make_pages(document: JSON) -> dict[str, str]:
             pages[operation["tags"][0]] += _operation(verb, path, operation)
     pages["Records"] = [block for item in document["components"]["schemas"].items() for block in _record(*item)]
     files = {_file(title): [f"# {title}", *blocks] for title, blocks in pages.items()}
-    files["index.md"] = [
-        "# HTTP reference",
-        "These pages show [the OpenAPI document](openapi.json). [HTTP API](../http.md) has what all routes share.",
-        "\n".join(f"- [{title}]({_file(title)})" for title in pages),
-    ]
+    files["index.md"] = [make_index(document, has_pages=True)]
     return {name: "\n\n".join(filter(None, blocks)) for name, blocks in files.items()}
+
+
+def make_index(document: JSON, *, has_pages: bool) -> str:
+    """Return a table of the routes for each tag. @param has_pages: whether the other files are there to link to."""
+    rows: dict[str, list[Sequence[str]]] = {tag["name"]: [] for tag in document["tags"]}
+    for path, operations in document["paths"].items():
+        for verb, operation in operations.items():
+            purpose = operation["description"].partition(". ")[0].removesuffix(".")
+            rows[operation["tags"][0]].append((f"`{verb.upper()} {path}`", purpose, _permission(operation)))
+    blocks = ["# HTTP reference", _INTRODUCTION]
+    blocks += ["These pages show [the OpenAPI document](openapi.json)."] * has_pages
+    for title, routes in rows.items():
+        heading = f"[{title}]({_file(title)})" if has_pages else title
+        blocks += [f"## {heading}", _table(("route", "purpose", "permission"), routes)]
+    return "\n\n".join(blocks)

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import re
+from functools import cache
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from http_reference.document import ROUTES, make_document
-from http_reference.pages import make_pages
+from http_reference.examples import add_examples
+from http_reference.operations import OPERATIONS
+from http_reference.pages import make_index, make_pages
 from http_reference.parameters import PARAMETERS
-from tests import ROOT
+from http_reference.permissions import PERMISSION_NOTES
+from tests import ROOT, slow
 from txconsul.api.kv.extensions import WRITE
 
 #: Parameters of all routes, other spellings, and those of Consul Enterprise.
@@ -42,9 +46,35 @@ class ReferenceTests(SynchronousTestCase):
         self.assertEqual(read - {each["name"] for each in listed}, NOT_LISTED)
         self.assertEqual({each["description"] for each in listed}, {text for _, text in PARAMETERS.values()})
 
+    def test_notes(self) -> None:
+        """Each note about permissions belongs to a route."""
+        requests = {usage.request for usages in OPERATIONS.values() for usage in usages}
+        self.assertEqual(PERMISSION_NOTES.keys() - requests, set())
+
+
+@cache
+def with_examples():
+    return add_examples(make_document())
+
+
+@slow
+class PageTests(SynchronousTestCase):
+    """The pages, for which an agent runs the samples."""
+
+    def test_index(self) -> None:
+        """The index in the repository has the routes and the permissions that an agent has today."""
+        stored = (ROOT / "docs/reference/index.md").read_text().splitlines()
+        differing = set(stored) ^ set(make_index(with_examples(), has_pages=False).splitlines())
+        self.assertEqual(sorted(differing), [], "run: python -m http_reference --index docs/reference")
+
+    def test_example(self) -> None:
+        """A route has its permission, a command and its response."""
+        section = make_pages(with_examples())["keys.md"].partition("## `GET /v1/kv/{key}`")[2].partition("## ")[0]
+        self.assertRegex(section, r'(?s)`key:read`.*\$ curl localhost:8500/v1/kv/shop/a\n.*"Value": "MQ=="')
+
     def test_pages(self) -> None:
         """A page shows a route's bodies, parameters and blocking. The site's navigation has all pages."""
-        pages = make_pages(self.document)
+        pages = make_pages(with_examples())
         section = pages["health.md"].partition("## `GET /v1/health/service/{service}`")[2].partition("## ")[0]
         for text in ("list of [CheckServiceNode](records.md#checkservicenode)", "): yes", "| `cached` | switch |"):
             self.assertIn(text, section)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,11 +12,11 @@ from urllib.parse import parse_qs
 from twisted.trial.unittest import SynchronousTestCase
 
 from http_reference.document import make_document
-from tests.api.route_samples import AGENT_DATA, DATA, SAMPLES, Request, Sample, path, signing_variables
+from http_reference.examples import operation_of
+from tests.api.route_samples import SAMPLES, Sample
+from tests.api.sample_server import SECURED_SAMPLES, SINGLE_SERVER_SAMPLES, SampleServer
 from tests.interop.discovering import DiscoveryTestCase, needs
 from tests.real.process import ROOT
-from txconsul.net.http.http1 import Response
-from txconsul.testing import MemoryCluster
 
 try:
     from jsonschema import Draft202012Validator
@@ -26,7 +25,6 @@ try:
 except ImportError:  # pragma: no cover
     skip = "the validator is not installed: pip install '.[openapi]'"
 
-TOKEN = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 #: Where script/npm-packages puts the generator.
 MODULES = ROOT / ".ci" / "npm" / "node_modules"
 #: These samples have a parameter that their route ignores.
@@ -51,45 +49,14 @@ class SampleTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.document = json.loads(json.dumps(make_document()), object_hook=closed)
-        self.variables = {**signing_variables(), "$LIMITED": TOKEN, "$N": "0"}
 
-    def start(self) -> None:
-        """Start the server, and write the data of the samples."""
-        acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": TOKEN, "agent": TOKEN}}
-        configuration = {"acl": acl, "encrypt": "A" * 43 + "=", "kv_events": {"enabled": True}}
-        self.cluster = MemoryCluster(configuration={**configuration, "ports": {"grpc_tls": 8503}})
-        self.cluster.start()
-        self.addCleanup(self.cluster.stop)
-        self.agent, self.token = self.cluster["server1"], TOKEN
-        self.cluster.advance(30)
-        for request in (*DATA, *AGENT_DATA):
-            self.assertEqual(self.send(request).status, 200, request)
-        self.cluster.advance(30)
-
-    def send(self, request: Request) -> Response:
-        """Send a request with the present values of the variables."""
-        method, target, body = request
-        body = json.dumps(body) if isinstance(body, dict | list) else body
-        for name, value in self.variables.items():
-            target, body = target.replace(name, value), body and body.replace(name, value)
-        return self.agent.ask(method, path(target), body, {"X-Consul-Token": self.token})
-
-    def response(self, sample: Sample) -> Response:
-        """Create what a sample needs, and send it."""
-        self.variables["$N"] = str(int(self.variables["$N"]) + 1)
-        if sample.before and isinstance(made := json.loads(self.send(sample.before).body), dict):
-            self.variables["$ID"] = made.get("ID") or made.get("AccessorID") or made.get("PeeringToken", "")
-        return self.send(sample[:3])
+    def start(self, **options: bool) -> None:
+        """Start the server."""
+        self.server = SampleServer(**options)
+        self.addCleanup(self.server.cluster.stop)
 
     def operation(self, sample: Sample) -> dict[str, Any]:
-        """Return the operation whose path has the most characters in common with a sample."""
-        verb, target = sample.method.lower(), path(sample.target).partition("?")[0]
-        matching = {
-            len(re.sub(r"\{\w+\}", "", template)): verbs[verb]
-            for template, verbs in self.document["paths"].items()
-            if verb in verbs and re.fullmatch(re.sub(r"\{\w+\}", ".*", template), target)
-        }
-        return matching[max(matching)]
+        return operation_of(self.document, sample)
 
     def mismatches(self, content: dict[str, Any], value: object) -> Iterator[str]:
         """Yield why a JSON body does not match its schema."""
@@ -110,7 +77,7 @@ class SampleTests(SynchronousTestCase):
             yield from self.mismatches(operation["requestBody"]["content"], sample.body)
         if sample.status is None:
             return
-        response = self.response(sample)
+        response = self.server.response(sample)
         if sample.status == 200 != response.status:
             yield f"status {response.status}: {response.text}"
         content = operation["responses"].get(str(response.status), operation["responses"]["default"]).get("content", {})
@@ -131,26 +98,12 @@ class SampleTests(SynchronousTestCase):
     def test_samples(self) -> None:
         """Parameters, bodies and responses match the document, and have no field that it lacks."""
         self.start()
-        more = ("/livez", "/readyz", "txconsul/kv/history?key=shop/a", "config/service-intentions")
-        self.check([*(each for each in SAMPLES if each.status != 405), *(Sample("GET", target) for target in more)])
+        self.check([each for each in (*SAMPLES, *SINGLE_SERVER_SAMPLES) if each.status != 405])
 
     def test_secured(self) -> None:
         """So do the routes of secured clusters, whose samples are refused elsewhere, and that of the UI."""
-        cluster = MemoryCluster(1, 1, secure=True, configuration={"ui_config": {"enabled": True}})
-        cluster.start().advance(3)
-        self.addCleanup(cluster.stop)
-        self.agent, self.token = cluster["server1"], cluster.management_token
-        invitation = "PUT", "invitation", {"Role": "server", "TTL": "2h"}
-        reads = ("invitations", "operator/agents", "operator/authority", "operator/keyring/rotation", "txconsul/ui/a")
-        self.check(
-            [
-                Sample(*invitation),
-                Sample("DELETE", "invitation/$ID", before=invitation),
-                *(Sample("PUT", target) for target in ("operator/keyring/rotation", "operator/authority/rotate")),
-                *(Sample("GET", target) for target in reads),
-                Sample("DELETE", "operator/agent/client1"),
-            ]
-        )
+        self.start(is_secured=True)
+        self.check(SECURED_SAMPLES)
 
     def test_blocking(self) -> None:
         """Of the reads that return an index, exactly those with the parameter C{index} wait."""
@@ -159,10 +112,12 @@ class SampleTests(SynchronousTestCase):
         for sample in SAMPLES:
             if (sample.method, sample.status) != ("GET", 200) or "index=" in sample.target:
                 continue
-            if index := self.response(sample).headers.get("x-consul-index"):
-                start = self.cluster.clock.seconds()
-                self.send(("GET", f"{sample.target}{'&' if '?' in sample.target else '?'}index={index}&wait=50ms", b""))
-                if (self.cluster.clock.seconds() - start >= 0.05) != self.operation(sample)["x-blocking"]:
+            if index := self.server.response(sample).headers.get("x-consul-index"):
+                start = self.server.cluster.clock.seconds()
+                self.server.send(
+                    ("GET", f"{sample.target}{'&' if '?' in sample.target else '?'}index={index}&wait=50ms", b"")
+                )
+                if (self.server.cluster.clock.seconds() - start >= 0.05) != self.operation(sample)["x-blocking"]:
                     wrong.append(sample.target)
         self.assertEqual(wrong, [])
 
