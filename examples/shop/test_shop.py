@@ -53,6 +53,7 @@ def test_sale_through_mesh(consul_client, start):
     kv, services = consul_client.kv, consul_client.services
     kv.put("shop/apples", "1")
     kv.put("shop/settings/price", "4")
+    consul_client.intentions.put("shop", "stock", "allow")
     programs = start("stock.py"), start("shop.py", "0")
     (shop,) = until(lambda: services.healthy("stock") and services.healthy("shop"))
     assert ask(shop, "POST") == "One apple for 4 coins."

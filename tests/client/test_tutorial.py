@@ -24,6 +24,11 @@ class TutorialTests(SynchronousTestCase):
             compare = self.assertEqual if word == "Write" else self.assertIn
             compare(code, (SHOP / name).read_text())
 
+    def test_policies(self) -> None:
+        """The page shows each policy of the example."""
+        shown = dict(re.findall(r"\$ cat (\S+\.hcl)\n(.*?)```", PAGE.read_text(), re.DOTALL))
+        self.assertEqual(shown, {path.name: path.read_text() for path in SHOP.glob("*.hcl")})
+
     def test_complete(self) -> None:
         """The reader writes or copies every module of the example."""
         names = re.findall(r"(?:Write\s`|\.\./examples/shop/)(\w+\.py)", PAGE.read_text())

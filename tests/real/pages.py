@@ -182,9 +182,8 @@ class PageTestCase(ProcessTestCase):
         if match is None:
             self.fail(f"{command}:\n{output}\ninstead of:\n{shown}")
         ids.update(zip(_UUID.findall(shown), match.groups(), strict=True))
-        # a later command may wait for a change after an index that the page shows
-        indexes = (f"index={found}" for found in _INDEX.findall(shown))
-        ids.update(zip(indexes, (f"index={found}" for found in _INDEX.findall(output)), strict=False))
+        for theirs, ours in zip(_INDEX.findall(shown), _INDEX.findall(output), strict=False):  # for later commands
+            ids.update({f"{name}={theirs}": f"{name}={ours}" for name in ("index", "cas")})
 
     def follow(self, text: str) -> int:
         """Run all commands of a text. @return: the number of commands whose output was compared."""

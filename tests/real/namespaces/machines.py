@@ -2,7 +2,7 @@
 Machines for the pages whose prompts name one, as in C{one$ txconsul members}.
 
 Each is a network namespace at one bridge, with a host name and a directory of its own. The conventions are those of
-L{tests.real.pages}. A file that a command writes with C{> NAME} is copied to each machine whose command names it.
+L{tests.real.pages}. A file from C{> NAME} or C{-output NAME} is copied to each machine whose command names it.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ class Machines(dict[str, Machine]):
                 machine.evaluate(evaluated[1])
             elif file := re.fullmatch(r"cat (\S+\.hcl)", command):
                 (machine.directory / file[1]).write_text("\n".join(shown) + "\n")
-            elif file := re.search(r"> ([\w.]+)$", command):  # a page need not show the hints on standard error
+            elif file := re.search(r"(?:>|-output) ([\w.]+)$", command):  # a page need not show standard error
                 machine.check(command, shown or ["..."])
                 self._files[file[1]] = machine.directory / file[1]
                 self.written.append(self._files[file[1]].read_text())
@@ -132,7 +132,7 @@ class Machines(dict[str, Machine]):
                 machine.check(command, shown)
 
     def _copy_files(self, machine: Machine, command: str) -> None:
-        for name in self._files.keys() & command.partition(">")[0].split():
+        for name in self._files.keys() & re.split(">|-output", command)[0].split():
             (machine.directory / name).write_bytes(self._files[name].read_bytes())
 
     def logs(self) -> str:

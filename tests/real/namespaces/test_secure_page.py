@@ -1,6 +1,8 @@
-"""The commands of docs/secure.md, and the secured cluster of docs/getting-started.md, on machines of their own."""
+"""The commands of docs/secure.md, and the secured clusters of the first pages, on machines of their own."""
 
 from __future__ import annotations
+
+import shutil
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
@@ -37,6 +39,13 @@ class SecurePageTests(SynchronousTestCase):
         self.follow(self.start("getting-started.md").partition("## A secured cluster")[2].partition("\n## ")[0])
         self.check("one$ sleep 1; txconsul catalog nodes", "Node ...", "one ...", "two ...")
         self.check("one$ sleep 1; txconsul catalog nodes -datacenter dc2", "Node ...", "far ...")
+
+    def test_tutorial(self):
+        """The shop sells an apple, with a token for each program."""
+        chapter = self.start("tutorial.md").partition("\n## Secure it\n")[2].partition("\n### ")[0]
+        for program in ROOT.glob("examples/shop/*.py"):
+            shutil.copy(program, self.machines["one"].directory)
+        self.follow(chapter.replace("\n$ ", "\none$ ").replace("$ txconsul kv put", "$ ! txconsul kv put"))
 
     def test_twoDatacenters(self):
         """Six servers and two client agents carry a request between two Envoys, and the doctor finds nothing."""

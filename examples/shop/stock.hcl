@@ -1,0 +1,2 @@
+service "stock" { policy = "write" }
+key "shop/apples" { policy = "write" }
