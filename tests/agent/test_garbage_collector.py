@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -16,7 +15,6 @@ from txconsul.agent.garbage_collector import (
     ROWS,
     THRESHOLDS,
     UNFROZEN_MAX,
-    EagerFreezer,
     GarbageCollector,
     PeriodicFreezer,
     configure_collector,
@@ -82,24 +80,12 @@ class FreezerTests(SynchronousTestCase):
             freezer.on_work(cpu_seconds)
         self.assertLess(len(gc.get_objects()), len(objects))
 
-    def test_eager(self) -> None:
-        """After 10 ms of work, new garbage is freed, and the other new objects are frozen."""
-        self.addCleanup(gc.unfreeze)
-        gc.freeze()
-        freezer, cycle = EagerFreezer(list), EagerFreezer(list)
-        cycle.itself, garbage = cycle, weakref.ref(cycle)
-        del cycle
-        for cpu_seconds, is_done in ((0.009, False), (0.01, True)):
-            freezer.on_work(cpu_seconds)
-            is_frozen = all(young is not freezer for young in gc.get_objects())
-            self.assertEqual((garbage() is None, is_frozen), (is_done, is_done))
-
     def test_release(self) -> None:
         """Free memory is released only after some work."""
         self.addCleanup(gc.unfreeze)
         gc.freeze()
         released = []
-        freezer = EagerFreezer(lambda: released.append(release_free_memory()))
+        freezer = PeriodicFreezer(lambda: released.append(release_free_memory()))
         for cpu_seconds, count in ((0.11, 0), (0.3, 1), (0.45, 1), (0.6, 2)):
             freezer.on_work(cpu_seconds)
             self.assertEqual(len(released), count)

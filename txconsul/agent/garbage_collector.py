@@ -30,8 +30,6 @@ COUNT_CPU_SECONDS = 0.1
 UNFROZEN_MAX = 15_000
 #: Fewer objects are frozen when the counts add up to this, because counting them again and again takes time too.
 COUNTED_MAX = 10 * UNFROZEN_MAX
-#: The CPU time between two freezes of a client agent.
-FREEZE_CPU_SECONDS = 0.01
 #: The CPU time between two releases of free memory.
 RELEASE_CPU_SECONDS = 0.25
 
@@ -102,14 +100,17 @@ class GarbageCollector:
 
 class PeriodicFreezer:
     """
-    Collects and freezes a server's objects when there are many that are not frozen, although it does not grow.
+    Collects and freezes objects when there are many that are not frozen, although the process does not grow.
 
     Python's thresholds count new objects minus freed ones. A full cache frees an object for each new one, and one long
     reply is freed while the next is decoded. All new objects would wait for a single collection of 130 ms.
+
+    @param release: returns free memory to the system. It is called while the process is busy.
     """
 
-    def __init__(self) -> None:
-        self._counted_at = 0.0
+    def __init__(self, release: Callable[[], object] = lambda: None) -> None:
+        self._release = release
+        self._counted_at = self._released_at = 0.0
         self._counted = 0
 
     def on_work(self, cpu_seconds: float) -> None:
@@ -122,28 +123,6 @@ class PeriodicFreezer:
         if count > UNFROZEN_MAX or self._counted > COUNTED_MAX:
             self._counted = 0
             gc.collect()
-            freeze()
-
-
-class EagerFreezer:
-    """
-    Collects and freezes a client agent's new objects after every few milliseconds of work.
-
-    That is cheaper than L{PeriodicFreezer}, which visits the objects of a waiting request several times. But it freezes
-    more cycles, so it needs L{txconsul.agent.full_collection.FullCollections} beside it.
-
-    @param release: returns free memory to the system. It is called while the process is busy.
-    """
-
-    def __init__(self, release: Callable[[], object]) -> None:
-        self._release = release
-        self._frozen_at = self._released_at = 0.0
-
-    def on_work(self, cpu_seconds: float) -> None:
-        """Freeze if the reactor has worked enough. @param cpu_seconds: those of its thread so far."""
-        if cpu_seconds - self._frozen_at >= FREEZE_CPU_SECONDS:
-            self._frozen_at = cpu_seconds
-            gc.collect(0)
             freeze()
         if cpu_seconds - self._released_at >= RELEASE_CPU_SECONDS:
             self._released_at = cpu_seconds

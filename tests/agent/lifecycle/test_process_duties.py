@@ -233,8 +233,7 @@ class WholeProcessTests(OneAgentTestCase):
         self.levels, self.fail_process, self.stop_reactor = [], Mock(), Mock()
         self.patch(disk_agents, "open_agent", self.assemble)
         self.freeze, self.map_large_blocks = Mock(), Mock()  # this process belongs to the tests
-        self.patch(startup.EagerFreezer, "on_work", self.freeze)
-        self.patch(startup.PeriodicFreezer, "on_work", Mock())
+        self.patch(startup.PeriodicFreezer, "on_work", self.freeze)
         self.patch(startup, "map_large_blocks", self.map_large_blocks)
 
     def assemble(self, configuration, clock, network, environment, failed, ended, made, reread):

@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.full_collection import FullCollections
-from txconsul.agent.garbage_collector import EagerFreezer, PeriodicFreezer
+from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.logs.watch import LogDestination, LogWatch
@@ -206,7 +206,7 @@ def assemble(
 
     def on_made(agent: Agent) -> None:
         # The heap of a server may be so large that a release or a full collection would delay the whole datacenter.
-        freezer = PeriodicFreezer() if configuration.server else EagerFreezer(release_free_memory)
+        freezer = PeriodicFreezer() if configuration.server else PeriodicFreezer(release_free_memory)
         LongTurns(reactor, agent.context.metrics, freezer.on_work).setServiceParent(agent)
         if not configuration.server:
             FullCollections(reactor).setServiceParent(agent)
