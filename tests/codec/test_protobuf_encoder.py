@@ -54,7 +54,7 @@ class EncoderTests(SynchronousTestCase):
             fields = {field.attribute: sample(field.shape, text, number) for field in fields_of(CheckServiceNode)}
             instance = CheckServiceNode(**fields)
             expected = by_library("ServiceHealthUpdate", Op="Register", CheckServiceNode=write(instance))
-            self.assertEqual(events.encode_update(instance), expected)
+            self.assertEqual(events.encode_update(instance).update, expected)
 
     @given(records(CheckServiceNode, 2))
     def test_anyInstance(self, instance):

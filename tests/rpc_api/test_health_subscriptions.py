@@ -317,7 +317,7 @@ class EventTests(SynchronousTestCase):
             ),
             checks=(HealthCheck(name="c", definition=definition),),
         )
-        shown = MessageToDict(MESSAGES["Event"].FromString(update_events(9, [encode_update(row)])[0]))
+        shown = MessageToDict(MESSAGES["Event"].FromString(update_events(9, [encode_update(row).update])[0]))
         found = shown["ServiceHealth"]["CheckServiceNode"]
         self.assertEqual(found["Node"]["RaftIndex"], {"CreateIndex": "3", "ModifyIndex": "4"})
         self.assertEqual(found["Service"]["TaggedAddresses"], {"wan": {"Address": "1.2.3.4", "Port": 5}})

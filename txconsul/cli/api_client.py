@@ -55,7 +55,7 @@ class StatusError(ApiError):
         self.status = status
 
 
-class NoResponse(ApiError):
+class AgentUnreachable(ApiError):
     """The agent cannot be reached, or has not responded."""
 
 
@@ -239,7 +239,7 @@ class APIClient:
                 response = self._transport(request)
             except TransportFailed as error:
                 text = f"{request.method.capitalize()} {go_quoted(request.url)}: {error}"
-                raise NoResponse(text, error_prefix) from None
+                raise AgentUnreachable(text, error_prefix) from None
             target = response.headers.get("location", "")
             repeatable = request.body is None or isinstance(request.body, bytes)
             if response.status not in _REDIRECTS or not repeatable or not _is_path(target):

@@ -7,16 +7,14 @@ Everything is computed once for all subscribers that need it, in short steps.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from hashlib import blake2b
 from itertools import chain, count
-
-from msgspec import Struct
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import STEP_ROWS, in_steps
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.records.catalog.nodes import CheckServiceNode, instance_key
 from txconsul.rpc_api import subscribe_events as events
+from txconsul.rpc_api.subscribe_events import EncodedInstance
 from txconsul.steps import Steps
 
 #: The size of batches for txconsul's agents, which know from the summary when a change is complete.
@@ -30,14 +28,6 @@ Key = tuple[str, str]
 _Instances = Sequence[CheckServiceNode]
 
 _numbers = count(1)
-
-
-class EncodedInstance(Struct, gc=False, eq=False):
-    """An instance with its encoded update, and a hash of that."""
-
-    instance: CheckServiceNode
-    update: bytes
-    digest: int
 
 
 class Version:
@@ -95,9 +85,7 @@ class Version:
             keys.add(key)
             row = self.rows.get(key)
             if row is None or (row.instance is not instance and row.instance != instance):
-                update = events.encode_update(instance)
-                digest = int.from_bytes(blake2b(update, digest_size=8).digest())
-                version._set(key, EncodedInstance(instance, update, digest))
+                version._set(key, events.encode_update(instance, row))
                 yield
             elif number % STEP_ROWS == 0:
                 yield

@@ -10,15 +10,20 @@ Source: docs/internals/wire/rpc.md, section 8.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from hashlib import blake2b
 from typing import Any, NamedTuple
+
+from msgspec import Struct
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.protobuf import build_message, declare_messages, parse_message, reader
 from txconsul.codec.protobuf_encoder import encoder, key_of, number_field, text_field, with_length
 from txconsul.codec.service_instances import INSTANCE
 from txconsul.codec.varint import varint
-from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.health import HealthCheck
 
 PATH = "/subscribe.StateChangeSubscription/Subscribe"
 
@@ -70,7 +75,9 @@ _TOPIC, _TOKEN, _DATACENTER, _SUBJECT, _DIGEST = _keys("SubscribeRequest", "Topi
 _NAME, _PEER = _keys("NamedSubject", "Key PeerName")
 
 _encode = encoder(MESSAGES["CheckServiceNode"], CheckServiceNode)
-_read = reader(MESSAGES["CheckServiceNode"], CheckServiceNode, indexes=True)
+_read_node = reader(MESSAGES["Node"], Node, indexes=True)
+_read_service = reader(MESSAGES["NodeService"], NodeService, indexes=True)
+_read_check = reader(MESSAGES["HealthCheck"], HealthCheck, indexes=True)
 
 
 class InstancesSummary(NamedTuple):
@@ -99,13 +106,36 @@ def decode_request(body: bytes) -> Any:
     return parse_message(_Request, body)
 
 
-def encode_update(instance: CheckServiceNode) -> bytes:
+class EncodedInstance(Struct, gc=False, eq=False):
+    """
+    An instance with the update that adds or replaces it, and a hash of that.
+
+    @ivar node_at, checks_at: positions in the update. The node and the service are between them.
+    """
+
+    instance: CheckServiceNode
+    update: bytes
+    digest: int
+    node_at: int
+    checks_at: int
+
+
+def encode_update(instance: CheckServiceNode, earlier: EncodedInstance | None = None) -> EncodedInstance:
     """
     Encode the update that adds or replaces an instance. Equal instances have equal bytes on all servers.
 
+    @param earlier: the one that it replaces. Usually only a check differs, and the rest is copied from it.
     @raise ValueError: protobuf cannot represent a value, such as text that is not UTF-8.
     """
-    return with_length(_INSTANCE, _encode(instance))  # Register is the default, so it is not written
+    node, service = instance.node, instance.service
+    if earlier is not None and (earlier.instance.node, earlier.instance.service) == (node, service):
+        head = earlier.update[earlier.node_at : earlier.checks_at]
+    else:
+        head = _encode(CheckServiceNode(node=node, service=service))
+    checks = _encode(CheckServiceNode(checks=instance.checks))
+    update = with_length(_INSTANCE, head + checks)  # Register is the default, so it is not written
+    digest, checks_at = int.from_bytes(blake2b(update, digest_size=8).digest()), len(update) - len(checks)
+    return EncodedInstance(instance, update, digest, checks_at - len(head), checks_at)
 
 
 def encode_removal(update: bytes) -> bytes:
@@ -159,22 +189,61 @@ def _encode_batch(index: int, events: list[bytes]) -> bytes:
 # ---- at a client agent ----
 
 
-#: The name of a node, the ID of a service, the instance or None if it was removed, and the bytes of its encoding.
-Update = tuple[str, str, CheckServiceNode | None, int]
+class ReceivedUpdate:
+    """
+    The update of one instance, before it is converted to records.
+
+    @ivar key: the name of its node and the ID of its service, in small letters.
+    @ivar head: the encoded node and service. Their indexes would not show a change, since these repeat after a restore.
+    @ivar size: the bytes of the encoded instance.
+    """
+
+    __slots__ = ("_is_removal", "_message", "head", "key", "size")
+
+    def __init__(self, event: Any) -> None:
+        """Read the names from an event. @raise BadMessage: it has no instance."""
+        message = self._message = event.ServiceHealth.CheckServiceNode
+        if not (message.HasField("Node") and message.HasField("Service")):
+            raise BadMessage("an event has no instance")
+        node, service = message.Node, message.Service
+        self._is_removal = event.ServiceHealth.Op == _DEREGISTER
+        self.key: tuple[str, str] = node.Node.lower(), service.ID.lower()
+        self.head = with_length(b"", node.SerializeToString(deterministic=True))
+        self.head += service.SerializeToString(deterministic=True)
+        self.size: int = message.ByteSize()
+
+    def convert(self, earlier: CheckServiceNode | None) -> CheckServiceNode | None:
+        """
+        Return the instance, or None if it was removed.
+
+        @param earlier: an instance from an update with the same C{head}. Its node and its service are used again.
+        @raise BadMessage: a value is invalid.
+        """
+        if self._is_removal:
+            return None
+        message = self._message
+        try:
+            return CheckServiceNode(
+                node=_read_node(message.Node) if earlier is None else earlier.node,
+                service=_read_service(message.Service) if earlier is None else earlier.service,
+                checks=tuple(map(_read_check, message.Checks[:])) or None,
+            )
+        except (OverflowError, ValueError) as error:
+            raise BadMessage(f"invalid protobuf message: {error}") from None
 
 
 class SubscribeEvent(NamedTuple):
     """
     One message from a server.
 
-    @ivar updates: each is decoded when it is taken, which may raise L{BadMessage}.
+    @ivar updates: taking one may raise L{BadMessage}.
     @ivar summary: None from Consul's servers and earlier releases, and if the change continues in the next message.
     """
 
     raft_index: int
     starts_snapshot: bool
     ends_snapshot: bool
-    updates: Iterator[Update]
+    updates: Iterator[ReceivedUpdate]
     summary: InstancesSummary | None
 
 
@@ -203,17 +272,5 @@ def decode_event(message: bytes) -> SubscribeEvent:
         summary = InstancesSummary(event.Summary.Digest, event.Summary.Filtered, event.Summary.FollowsPermissions)
     events = [event] if event.HasField("ServiceHealth") else event.EventBatch.Events
     return SubscribeEvent(
-        event.Index, event.NewSnapshotToFollow, event.EndOfSnapshot, map(_decode_update, events), summary
+        event.Index, event.NewSnapshotToFollow, event.EndOfSnapshot, map(ReceivedUpdate, events), summary
     )
-
-
-def _decode_update(event: Any) -> Update:
-    message = event.ServiceHealth.CheckServiceNode
-    if not (message.HasField("Node") and message.HasField("Service")):
-        raise BadMessage("an event has no instance")
-    if event.ServiceHealth.Op == _DEREGISTER:
-        return message.Node.Node, message.Service.ID, None, 0
-    try:
-        return message.Node.Node, message.Service.ID, _read(message), message.ByteSize()
-    except (OverflowError, ValueError) as error:
-        raise BadMessage(f"invalid protobuf message: {error}") from None

@@ -219,7 +219,7 @@ class ReadTests(StreamsTestCase):
             self.put("txn", [{"Service": {"Verb": "set", "Node": "a", "Service": one}} for one in services])
         waiting = [self.watch(), self.watch("passing")]
         encoded = self.count_calls(subscribe_events, "encode_update")
-        decoded = self.count_calls(subscribe_events, "_read")
+        decoded = self.count_calls(subscribe_events.ReceivedUpdate, "convert")
         self.register("b", "critical")
         self.assertEqual([len(self.outcome(one)[0]) for one in waiting], [602, 601])
         self.assertEqual((len(encoded), len(decoded)), (1, 1))

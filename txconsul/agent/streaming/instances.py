@@ -57,15 +57,17 @@ class StreamedInstances:
         """
         if event.starts_snapshot:
             self.restart(self.source)
-        for node, id, instance, size in event.updates:
-            key = (node.lower(), id.lower())
+        for update in event.updates:
+            key, head = update.key, update.head
             row = self.rows.get(key)
+            instance = update.convert(row.instance if row is not None and row.head == head else None)
             if (None if row is None else row.instance) == instance:
                 self._changes.pop(key, None)
+            elif instance is None:
+                self._changes[key] = None
             else:
-                self._changes[key] = (
-                    None if instance is None else SizedInstance(instance, ROW_BYTES + instance_bytes(instance, size))
-                )
+                size = ROW_BYTES + instance_bytes(instance, update.size) + len(head)
+                self._changes[key] = SizedInstance(instance, size, head)
             if self.in_snapshot:
                 self._seen.add(key)
             yield

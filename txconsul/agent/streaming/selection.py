@@ -32,10 +32,11 @@ SELECTION_BYTES = 2500
 
 
 class SizedInstance(Struct, gc=False):
-    """An instance, and about how many bytes it takes."""
+    """An instance, about how many bytes it takes, and its node and service as they were received."""
 
     instance: CheckServiceNode
     size: int
+    head: bytes
 
 
 def selection_key(request: ServiceSpecificRequest) -> Hashable:

@@ -8,7 +8,7 @@ from math import inf
 from textwrap import fill
 from typing import Any
 
-from txconsul.cli.api_client import ApiError, NoResponse, StatusError
+from txconsul.cli.api_client import AgentUnreachable, ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
 from txconsul.language.duration import SECOND, format_duration
@@ -63,7 +63,7 @@ def run(call: Call) -> int:
     with failing("Error examining the datacenter", ApiError):
         try:
             diagnosis = call.client().call("GET", "/v1/txconsul/diagnosis").fields()
-        except NoResponse as error:  # an error of TLS, for example, names its own cause
+        except AgentUnreachable as error:  # an error of TLS, for example, names its own cause
             raise ApiError(f"{error}\n{_NO_AGENT}" if ": dial " in str(error) else str(error)) from None
         except StatusError as error:
             if error.status == 404:
