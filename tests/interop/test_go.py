@@ -7,15 +7,16 @@ They are skipped where there is no Go, or where its modules cannot be fetched.
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 from unittest import SkipTest
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.real.process import ROOT, environment
+from tests.real.forking import stand_in
+from tests.real.process import environment
 
 #: Seconds to fetch and compile the modules for the first time.
 COMPILE_SECONDS = 900
@@ -35,11 +36,12 @@ import (
 
 	"github.com/hashicorp/consul/api"
 	"github.com/hashicorp/consul/sdk/testutil"
+	"github.com/hashicorp/consul/sdk/testutil/retry"
 )
 
 func start(t *testing.T, change testutil.ServerConfigCallback) *testutil.TestServer {
 	server, err := testutil.NewTestServerConfigT(t, change)
-	for more := 9; err != nil && more > 0; more-- { // it gives a server two seconds, which a busy machine may not have
+	for more := 60; err != nil && more > 0; more-- { // the machine may be too busy for a while
 		server, err = testutil.NewTestServerConfigT(t, change)
 	}
 	if err != nil {
@@ -63,10 +65,12 @@ func TestKeysAndServices(t *testing.T) {
 	if err != nil || pair == nil || string(pair.Value) != "1" {
 		t.Fatal(pair, err)
 	}
-	found, _, err := client.Health().Service("web", "v1", true, nil)
-	if err != nil || len(found) != 1 || found[0].Service.Port != 80 {
-		t.Fatal(found, err)
-	}
+	retry.RunWith(retry.ThirtySeconds(), t, func(r *retry.R) { // the catalog may get it after the response
+		found, _, err := client.Health().Service("web", "v1", true, nil)
+		if err != nil || len(found) != 1 || found[0].Service.Port != 80 {
+			r.Fatal(found, err)
+		}
+	})
 }
 
 func TestAccessControl(t *testing.T) {
@@ -100,7 +104,8 @@ class GoTests(SynchronousTestCase):
         programs = self.folder / "bin"
         programs.mkdir(parents=True)
         consul = programs / "consul"
-        consul.write_text(f'#!/bin/sh\nPYTHONPATH="{ROOT}" exec "{sys.executable}" -m txconsul "$@"\n')
+        # The harness gives a server two seconds. On a busy machine, loading the modules alone takes longer.
+        consul.write_text(f'#!/bin/sh\nexec {shlex.join(stand_in("txconsul"))} "$@"\n')
         consul.chmod(0o755)
         (self.folder / "go.mod").write_text(GO_MOD)
         (self.folder / "example_test.go").write_text(GO_TEST)
