@@ -47,6 +47,17 @@ class CatalogTests(BrowserTestCase):
         self.click_at(".find button")
         self.until(lambda _: self.names() == ["mail"])
 
+    def test_longName(self) -> None:
+        """A long node name uses the free width before it wraps."""
+        name = "ip-10-120-33-207.eu-central-1.compute.internal"
+        self.register("api", node=name)
+        self.register("shop", "critical", "503 Service Unavailable", node="n2")
+        self.resize(1280)
+        self.open("dc1/nodes")
+        self.sees(name)
+        lines = "return [...document.querySelectorAll('.name strong')].map((one) => one.getClientRects().length)"
+        self.assertEqual(set(self.browser.execute_script(lines)), {1})
+
     def add(self, node: str, name: str, status: str = "", **fields: object) -> None:
         """Register an instance; with a status, it has a check."""
         body = {"Node": node, "Address": "10.0.0.1", "Service": {"Service": name, "Port": 81, **fields}}
