@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import sys
 
-from tests.real.process import LISTENING, ProcessTestCase, until
+from tests.real.process import COMMAND, LISTENING, ROOT, ProcessTestCase, until
 
 #: Each run leaves 1 MiB, and is frozen meanwhile, as in a busy agent. Its output has the number of runs, and the most
 #: cycles that have existed at once.
@@ -69,9 +70,12 @@ class LeakTests(ProcessTestCase):
         self.start(0.5)
         self.assertLess(self.most_cycles(200), 100)
 
-    def test_profile(self):
-        """The profile of garbage names their type."""
+    def test_debugCommand(self):
+        """The command of the manual names their type."""
         self.start(3600)
         self.most_cycles(20)
-        text = self.ask("GET", "/debug/pprof/garbage?debug=1").body.decode()
+        (words,) = re.findall(r"\$ txconsul (debug -collect.*)", (ROOT / "docs/troubleshooting.md").read_text())
+        flags = (f"-http-addr=unix://{self.socket_path}", "-output=out", "-archive=false")
+        self.assertEqual(self.run_program(*COMMAND, *words.split(), *flags).wait(), 0)
+        text = (self.directory / "out/garbage.txt").read_text()
         self.assertRegex(text, r"\d\d objects, \d+ space\n    twisted.plugins.leaking.Cycle\n")

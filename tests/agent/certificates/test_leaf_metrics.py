@@ -29,7 +29,7 @@ class LeafMetricTests(OperatedTestCase):
         ((subject, leaf),) = leaves._cached.items()
         for error, limited in ((SigningTooOften(), 1), (Unavailable("no server"), 0)):
 
-            async def refuse(subject, error=error):
+            async def refuse(subject, leaf, error=error):
                 raise error
 
             patch = self.patch(leaves, "_sign", refuse)

@@ -11,7 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.endpoints.acl.permitted import EndpointTestCase, permitted, without_each
 from tests.leader.secure.founded import member
 from txconsul.agent.doctor import problem_groups
-from txconsul.agent.doctor import reporter as reporter_module
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.own_problems import OwnProblems
 from txconsul.agent.doctor.problem_groups import ProblemGroups
@@ -114,10 +113,9 @@ class ReportTests(SynchronousTestCase):
 
     def test_failedClients(self):
         """A failed client is named only to a token that may read its node. All are counted."""
-        self.patch(reporter_module, "find_obstacle", AsyncMock())
         reporter = MagicMock(clients=None, _with_raft=lambda report: report, with_public_facts=lambda report: report)
         for owner, names in (
-            (reporter, "_ping_again _flapping _not_run _entrances _unseen _warnings_of_intentions"),
+            (reporter, "_find_obstacle _ping_again _flapping _not_run _entrances _unseen _warnings_of_intentions"),
             (reporter._disk_usage, "measure"),
             (reporter._load, "wait_for_shortage"),
             (reporter._datacenters, "links"),
