@@ -25,7 +25,7 @@ _KINDS = (
 )
 _READS = [f"{kind}:read" for kind in _KINDS]
 _WRITES = [f"{kind}:write" for kind in (*_KINDS, "intentions")]
-#: No set stands before a weaker one.
+#: In the order in which they are tried: few and weak permissions first.
 CANDIDATES: list[Permissions] = [
     (),
     *((one,) for one in _READS),

@@ -245,8 +245,7 @@ class SecuredAgent:
             )
         _log.info(
             "To add a server, type: txconsul invite create -server -output invitation"
-            " (without -server: a client agent)."
-            " Then start it with -invitation-file invitation"
+            " (without -server: a client agent). Then start it with -invitation-file invitation"
         )
 
     def _use(self, update: Callable[[AgentFile], AgentFile]) -> None:
