@@ -59,7 +59,8 @@ class ReportTests(SynchronousTestCase):
         """The same worlds can run in several processes, however Python starts them."""
         command = [sys.executable, "-m", "simulation", "raft", "--seeds", "2", "--first", "1", "--jobs", "2"]
         output = subprocess.run(command, capture_output=True, text=True, check=True, timeout=300).stdout
-        self.assertRegex(output, r"^2 seeds from 1: 0 failed, 6 histories are linearizable, \d+ s\n$")
+        result = output.splitlines()[-1]  # on a busy machine, its progress comes first
+        self.assertRegex(result, r"^2 seeds from 1: 0 failed, 6 histories are linearizable, \d+ s$")
 
     def test_lastLinesOfThoseConcerned(self) -> None:
         """A transcript returns its last lines, optionally only those of some servers."""
