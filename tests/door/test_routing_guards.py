@@ -261,6 +261,18 @@ class HoldTests(_RoutingTestCase):
             asked = self.ask(context=context)
             self.assertNoResult(asked) if waits else self.failureResultOf(asked, NoLeader)
 
+    def test_starting(self):
+        """A server that loads its state holds no call of another agent, not even one whose datacenter it changes."""
+        self.set_status(leader_known=False, caught_up=False)
+        self.served.consensus.is_running, self.server.primary = False, "dc1"
+        held = []
+        for name, method in METHODS.items():
+            if name != "Status.Load":  # it waits on purpose
+                response = maybeDeferred(self.served.door.call, name, method.request(), Relayed(token="boss"))
+                if not response.addErrback(lambda _: None).called:
+                    held.append(name)
+        self.assertEqual(held, [])
+
     def test_failures(self):
         """Only an error that allows it leads to another attempt, and the lack of servers only during the search."""
         for error, searching, is_repeated in (

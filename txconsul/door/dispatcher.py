@@ -21,7 +21,7 @@ from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import Views
 from txconsul.door.door_context import DoorContext, NextHop
-from txconsul.door.forwarding import Forwarding
+from txconsul.door.forwarding import Forwarding, not_relayed
 from txconsul.door.method_registry import Endpoint, Read, Rule, ServerMethod, Write, as_server
 from txconsul.door.overload.bounds import refuses_long_read
 from txconsul.door.read_responses import ReadResult, T
@@ -41,7 +41,7 @@ from txconsul.errors import (
 from txconsul.interfaces import ICaller
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
-from txconsul.records.query import Context, ReadRequest, Relayed
+from txconsul.records.query import Context, FromAgent, ReadRequest, Relayed
 from txconsul.state.db.watches import Key, Watches
 
 if TYPE_CHECKING:
@@ -181,7 +181,7 @@ class Door:
         if endpoint.redirect is not None and self.context.status.is_server:
             redirected = endpoint.redirect(request, self._server)
             if redirected is not request:  # it must not be forwarded as it came
-                request, context = redirected, Context(token=context.token, source=context.source)
+                request, context = redirected, not_relayed(context, context.token)
         rule = endpoint.rule
         stale = rule is _READ and request.options.allow_stale
         if stale and request.options.max_stale_duration and type(context) is not Relayed:
@@ -192,7 +192,7 @@ class Door:
                 self._server.check_shared_write()
             primary = self.context.primary
             if primary and request.datacenter != primary and type(context) is Relayed:
-                context = Context(token=context.token, source=context.source)  # its body names this datacenter
+                context = not_relayed(context, context.token)  # its body names this datacenter
             request = replace(request, datacenter=primary)
         where = place(rule, request.datacenter, stale, self.context.status)
         if where is _HERE:
@@ -237,7 +237,7 @@ class Door:
         if server.closing:
             raise NoLeader()
         obstacle = self._obstacle()
-        if type(context) is Relayed and (obstacle or server.status.is_replica or self._is_starting()):
+        if isinstance(context, FromAgent) and (obstacle or server.status.is_replica or self._is_starting()):
             raise self._no_leader_error()  # another server may be able to respond
         if now >= retry.until:
             if failure is not None and not (obstacle and failure.check(NoLeader)):

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.blocking_query import Unfinished
 from txconsul.door.door_context import NextHop
-from txconsul.door.forwarding import Forwarding
+from txconsul.door.forwarding import Forwarding, not_relayed
 from txconsul.door.method_registry import Endpoint, Read, ServerMethod
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.request_routing import place
@@ -69,7 +69,7 @@ class FollowerReads:
             return replace(response, last_contact=0.0, known_leader=True)
         if type(response) is Unfinished:  # it must not be forwarded as it came
             endpoint, _, context, _ = call
-            return self._forward(endpoint, response.request, Context(token=context.token, source=context.source), None)
+            return self._forward(endpoint, response.request, not_relayed(context, context.token), None)
         return response
 
     def _forward(self, endpoint: Endpoint, request: ReadRequest, context: Context, retry: Retry | None) -> object:

@@ -45,12 +45,12 @@ class Forwarding:
             # it is not known yet whether the token exists only here
             return self._hold(endpoint, request, context, retry, None)
         if where is _DATACENTER and (token := self._token_elsewhere(endpoint, context.token)) != context.token:
-            context = _not_relayed(context, token)
+            context = not_relayed(context, token)
             if getattr(request, "token", ""):
                 request = replace(request, token="")
         after = self._after_primary(endpoint, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
-            context = _not_relayed(context, context.token)
+            context = not_relayed(context, context.token)
         is_query = type(endpoint) is Read and (request.options.min_query_index or context.source == CACHE_SOURCE)
         if is_query and self._agent.query_forwarder is not None:
             forwarder = self._agent.query_forwarder
@@ -116,6 +116,6 @@ class Forwarding:
         return self._hold(endpoint, request, context, retry, failure)
 
 
-def _not_relayed(context: Context, token: str) -> Context:
-    """Return the context for a request that is not sent on as it came."""
+def not_relayed(context: Context, token: str) -> Context:
+    """Return the context for a request that is not sent on as it came. It still says if another agent has sent it."""
     return (FromAgent if isinstance(context, FromAgent) else Context)(token=token, source=context.source)
