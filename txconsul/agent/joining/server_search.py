@@ -187,7 +187,7 @@ class ServerSearch(Service):
                 "This client agent has no server, so requests for the cluster fail. {advice}",
                 advice="Check that the servers run, and that this agent reaches their gossip port"
                 if servers or self._sources
-                else "Name an agent of the cluster with -retry-join. To run a server here instead, add -server",
+                else "Check that -retry-join names an agent of the cluster. To run a server here instead, add -server",
             )
 
     def _on_asked(self, _: None, source: AddressSource) -> None:
