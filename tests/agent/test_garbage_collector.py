@@ -19,7 +19,6 @@ from txconsul.agent.garbage_collector import (
     PeriodicFreezer,
     configure_collector,
 )
-from txconsul.system.memory import release_free_memory
 from txconsul.testing import MemoryCluster
 
 TIMES = 5
@@ -79,16 +78,6 @@ class FreezerTests(SynchronousTestCase):
         for cpu_seconds in range(2 * COUNTED_MAX // UNFROZEN_MAX + 2):
             freezer.on_work(cpu_seconds)
         self.assertLess(len(gc.get_objects()), len(objects))
-
-    def test_release(self) -> None:
-        """Free memory is released only after some work."""
-        self.addCleanup(gc.unfreeze)
-        gc.freeze()
-        released = []
-        freezer = PeriodicFreezer(lambda: released.append(release_free_memory()))
-        for cpu_seconds, count in ((0.11, 0), (0.3, 1), (0.45, 1), (0.6, 2)):
-            freezer.on_work(cpu_seconds)
-            self.assertEqual(len(released), count)
 
     @slow
     def test_calmed(self) -> None:

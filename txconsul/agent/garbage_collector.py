@@ -30,8 +30,6 @@ COUNT_CPU_SECONDS = 0.1
 UNFROZEN_MAX = 15_000
 #: Fewer objects are frozen when the counts add up to this, because counting them again and again takes time too.
 COUNTED_MAX = 10 * UNFROZEN_MAX
-#: The CPU time between two releases of free memory.
-RELEASE_CPU_SECONDS = 0.25
 
 
 def freeze() -> None:
@@ -104,13 +102,10 @@ class PeriodicFreezer:
 
     Python's thresholds count new objects minus freed ones. A full cache frees an object for each new one, and one long
     reply is freed while the next is decoded. All new objects would wait for a single collection of 130 ms.
-
-    @param release: returns free memory to the system. It is called while the process is busy.
     """
 
-    def __init__(self, release: Callable[[], object] = lambda: None) -> None:
-        self._release = release
-        self._counted_at = self._released_at = 0.0
+    def __init__(self) -> None:
+        self._counted_at = 0.0
         self._counted = 0
 
     def on_work(self, cpu_seconds: float) -> None:
@@ -124,9 +119,6 @@ class PeriodicFreezer:
             self._counted = 0
             gc.collect()
             freeze()
-        if cpu_seconds - self._released_at >= RELEASE_CPU_SECONDS:
-            self._released_at = cpu_seconds
-            self._release()
 
 
 def configure_collector(freezer: GarbageCollector) -> None:

@@ -33,7 +33,7 @@ def map_large_blocks() -> None:
 
 
 def release_free_memory() -> None:
-    """Return the free pages in the middle of the C heap, which takes about a millisecond for 50 MB."""
+    """Return the free pages in the middle of the C heap. The time grows with the number of free blocks."""
     if _malloc_trim is not None:
         _malloc_trim(ctypes.c_size_t(0))
 

@@ -250,6 +250,13 @@ class WholeProcessTests(OneAgentTestCase):
         self.cluster.until(lambda: self.host._clock._poller.poll(0) and self.freeze.called, 10)
         self.map_large_blocks.assert_called_once()
 
+    def test_releaseAtServer(self):
+        """A server returns its free memory too."""
+        self.patch(startup.MemoryRelease, "on_work", release := Mock())
+        self.begin()
+        self.cluster.until(lambda: self.host._clock._poller.poll(0) and self.freeze.called, 10)
+        release.assert_called()
+
     def test_noFullCollectionAtServer(self):
         """A server never pauses for a full collection by itself."""
         self.patch(startup, "FullCollections", collections := Mock())

@@ -19,6 +19,7 @@ from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.logs.watch import LogDestination, LogWatch
+from txconsul.agent.memory_release import MemoryRelease
 from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.pools.pools import check_keyrings
 from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
@@ -31,7 +32,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
 from txconsul.system.host import ID_FILES, machine_id
-from txconsul.system.memory import map_large_blocks, release_free_memory
+from txconsul.system.memory import map_large_blocks
 
 if TYPE_CHECKING:
     from txconsul.agent.lifecycle.pending_agent import PendingAgent, Preparation
@@ -205,10 +206,14 @@ def assemble(
         stop_once(reactor)
 
     def on_made(agent: Agent) -> None:
-        # The heap of a server may be so large that a release or a full collection would delay the whole datacenter.
-        freezer = PeriodicFreezer() if configuration.server else PeriodicFreezer(release_free_memory)
-        LongTurns(reactor, agent.context.metrics, freezer.on_work).setServiceParent(agent)
-        if not configuration.server:
+        freezer, release = PeriodicFreezer(), MemoryRelease()
+
+        def on_work(cpu_seconds: float) -> None:
+            freezer.on_work(cpu_seconds)
+            release.on_work(cpu_seconds)
+
+        LongTurns(reactor, agent.context.metrics, on_work).setServiceParent(agent)
+        if not configuration.server:  # a server's pause would delay the whole datacenter
             FullCollections(reactor).setServiceParent(agent)
         if logs:
             LogWatch(logs, reactor).setServiceParent(agent)
