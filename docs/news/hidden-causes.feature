@@ -1,1 +1,0 @@
-Commands warn of hidden results, of permissions that leave other paths open, and of a restored secondary. The log says why a login is refused, and `migrate check` names the settings that Consul ignores and txconsul applies.

@@ -1,1 +1,0 @@
-`txconsul invite create -output FILE` writes the invitation to a file that only its owner can read.

@@ -1,1 +1,0 @@
-With `routing=true`, `mesh:` callers and httpx obey resolvers and splitters.

@@ -1,1 +1,0 @@
-Programs that use `requests` can call services by name with `ConsulAdapter`, with `source=` also in the mesh.
