@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import planted_error
 from tests.mutations.hunt import hunt, recorded
 from tests.mutations.mistakes import MISTAKES
 
@@ -21,6 +22,7 @@ class MutationTests(SynchronousTestCase):
 
 
 def _add(name: str, seed: int, text: str) -> None:
+    @planted_error
     def test(self: MutationTests) -> None:
         found = hunt(name, range(seed, seed + 1 + SEEDS_MORE))
         self.flushLoggedErrors()  # some mistakes stop a server, which logs this

@@ -25,6 +25,7 @@ class LinksTests(SynchronousTestCase):
         reports = [simulate(seed, kind="links") for seed in seeds("links", 10 * len(SCENARIOS) // 3)]
         self.assertEqual("\n".join(filter(None, reports)), "")
 
+    @slow
     def test_agentMovesSubscriptions(self):
         """Subscriptions leave a server without a leader even if it does not end them."""
         self.patch(health_subscriptions, "LEADERLESS_SECONDS", float("inf"))
