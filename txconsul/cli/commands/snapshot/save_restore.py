@@ -146,7 +146,8 @@ def restore(call: Call) -> None:
           $ txconsul snapshot restore monday.snap
     """
     name = file_argument(call)
-    client, warnings = call.client(), []
+    client = call.client()
+    warnings: list[str] = []
     try:
         with open(os.fsencode(name), "rb") as file:
             headers = {"Content-Type": "application/octet-stream"}
