@@ -11,6 +11,11 @@ from txconsul.testing.memory_agent import MemoryAgent
 NO_SPACE = "no space left on device"
 
 
+def has_committed_all(server: MemoryAgent) -> bool:
+    stats = server.agent.server.consensus.stats()
+    return stats["commit_index"] == stats["last_log_index"]
+
+
 @slow
 class FullDiskTests(SynchronousTestCase):
     """Three servers and a client agent."""
@@ -110,6 +115,8 @@ class FullDiskTests(SynchronousTestCase):
         self.fill(self.followers[0])
         self.assertEqual(self.write(self.leader), (200, "true"))
         self.cluster.advance(1.0)
+        # With an entry whose outcome it does not know, such as new coordinates, the next leader may serve no reads.
+        self.cluster.until(lambda: has_committed_all(self.followers[1]), 1.0)
         self.fill(*self.cluster.servers)
         for server in self.cluster.servers:
             server.disk.reserve_bytes = 0
