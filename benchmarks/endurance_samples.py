@@ -35,7 +35,8 @@ GROWTH_PERCENT_MAX = 2.0
 GAP_SECONDS_MAX = 120.0
 _TIMERS = re.compile(r"^(\d+) goroutine\n    (\S+).*\n    waits for its time$", re.M)
 _GARBAGE = re.compile(r"^(\d+) objects, (\d+) space\n    (\S+)$", re.M)
-_QUERY_TIMER = "BlockingQuery._on_timeout"
+#: The timeouts of blocking queries, and no other timers, pass through this queue.
+_QUERY_TIMER = "FairQueue.run"
 _COLOURS = ("#0072b2", "#d55e00")
 
 
