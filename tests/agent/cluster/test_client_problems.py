@@ -316,13 +316,13 @@ class GossipKeyTests(ProblemsTestCase):
         """The key is named as the cause also after autopilot has removed the server."""
         self.make(3, encrypt=KEY)
         self.start()
-        wrong = self.cluster["server3"]
+        wrong = [server for server in self.cluster.servers if not server.leads][-1]  # a leader may be elected again
         wrong.kill()
         wrong.configuration["encrypt"] = OTHER_KEY
         wrong.start()
         self.cluster.advance(30)
         for agent in (self.client, wrong):
-            self.assertFinds("wrong-gossip-key", "server3", agent)
+            self.assertFinds("wrong-gossip-key", wrong.name, agent)
 
     def test_usedWhileMissing(self):
         """An agent that is cut off by a key does not blame the other members."""
