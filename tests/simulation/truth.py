@@ -335,6 +335,9 @@ class TruthWorld:
             self.is_joined = False
             secondary.kill()
             self._create(("PUT", f"agent/force-leave/{secondary.name}.dc2?wan&prune", b""))
+            # Gossip forgets a pruned member only when it has noticed its failure.
+            pools = [server.agent.pools.wan.core for server in self.agents[:-1]]
+            cluster.until(lambda: all(pool.members.get(f"{secondary.name}.dc2") is None for pool in pools), 180)
             cluster.advance(30)
             return
         if not secondary.is_up:
