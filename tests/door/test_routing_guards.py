@@ -261,17 +261,25 @@ class HoldTests(_RoutingTestCase):
             asked = self.ask(context=context)
             self.assertNoResult(asked) if waits else self.failureResultOf(asked, NoLeader)
 
-    def test_starting(self):
-        """A server that loads its state holds no call of another agent, not even one whose datacenter it changes."""
+    def held_methods(self, *, is_running):
+        """Return the methods whose calls from another agent wait at a server without a leader."""
         self.set_status(leader_known=False, caught_up=False)
-        self.served.consensus.is_running, self.server.primary = False, "dc1"
+        self.served.consensus.is_running, self.server.primary = is_running, "dc1"
         held = []
         for name, method in METHODS.items():
             if name != "Status.Load":  # it waits on purpose
                 response = maybeDeferred(self.served.door.call, name, method.request(), Relayed(token="boss"))
                 if not response.addErrback(lambda _: None).called:
                     held.append(name)
-        self.assertEqual(held, [])
+        return held
+
+    def test_starting(self):
+        """A server that loads its state holds no call of another agent, not even one whose datacenter it changes."""
+        self.assertEqual(self.held_methods(is_running=False), [])
+
+    def test_election(self):
+        """During an election, such calls wait for the new leader."""
+        self.assertLess({"ACL.TokenSet", "ConfigEntry.Apply", "KVS.Apply"}, set(self.held_methods(is_running=True)))
 
     def test_failures(self):
         """Only an error that allows it leads to another attempt, and the lack of servers only during the search."""
