@@ -15,7 +15,7 @@ from tests.storage.refusal import refusal
 from txconsul.errors import Corrupt, DiskFailed, DiskFull
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Entry
-from txconsul.storage.crc64 import CRC64, XZCRC64, crc64
+from txconsul.storage.crc64 import CRC64, crc64, table_crc64
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 from txconsul.storage.snapshots import SnapshotStore, decode_meta, encode_meta
@@ -39,27 +39,15 @@ class CRC64Tests(SynchronousTestCase):
         """The check value of the standard."""
         self.assertEqual(plain_crc64(b"123456789").hex(), "995dc9bbdf1939fa")
 
-    def test_fastHere(self) -> None:
-        """The fast implementation is available here."""
-        self.assertIsInstance(crc64(), CRC64)
-
     @given(st.lists(st.binary(max_size=300), max_size=4))
     def test_agree(self, pieces: list[bytes]) -> None:
         """Pieces of any length give the checksum of the whole."""
-        fast, packed = crc64(), XZCRC64()
+        fast, portable = crc64(), CRC64(table_crc64)
         for piece in pieces:
             fast.update(piece)
-            packed.update(piece)
+            portable.update(piece)
         whole = plain_crc64(b"".join(pieces))
-        self.assertEqual((fast.digest(), packed.digest()), (whole, whole))
-
-    def test_agreeOnMuch(self) -> None:
-        """Both also match for two megabytes."""
-        data = Random(1).randbytes(1 << 20) + bytes(1 << 20)
-        fast, packed = crc64(), XZCRC64()
-        fast.update(data)
-        packed.update(data)
-        self.assertEqual(fast.digest(), packed.digest())
+        self.assertEqual((fast.digest(), portable.digest()), (whole, whole))
 
 
 class MetaTests(SynchronousTestCase):

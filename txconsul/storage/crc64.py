@@ -1,27 +1,27 @@
 """
-CRC-64 (ECMA-182, reflected, as in Go's C{crc64.ECMA} and XZ) at the speed of C.
+CRC-64 (ECMA-182, reflected, as in Go's C{crc64.ECMA} and XZ).
 
 Python's standard library has no CRC-64, but its C{lzma} module uses liblzma, which has one. C{lzma_crc64} is looked up
-in the library that Python has loaded (6 GB/s measured). If it cannot be found, the data is packed into an XZ stream,
-which contains this checksum (12 MB/s at worst).
+in the library that Python has loaded (6 GB/s measured). A Python without C{lzma} or C{ctypes} uses a table (10 MB/s).
 """
 
 from __future__ import annotations
 
-import ctypes
 import io
-import lzma
 from collections.abc import Callable
+from functools import cache
 from typing import BinaryIO
 
 from txconsul.errors import Corrupt
 
 #: The standard's test value: the CRC of C{123456789}.
 _CHECK = 0x995DC9BBDF1939FA
+_POLYNOMIAL = 0xC96C5795D7870F42
+_ALL_BITS = (1 << 64) - 1
 
 
 class CRC64:
-    """A running checksum with hashlib's methods, computed by liblzma's function."""
+    """A running checksum with hashlib's methods, computed by a function like liblzma's."""
 
     def __init__(self, function: Callable[[bytes, int, int], int]) -> None:
         self._function = function
@@ -36,45 +36,29 @@ class CRC64:
         return self._crc.to_bytes(8, "big")
 
 
-class XZCRC64:
-    """CRC-64, read from an XZ stream. Its only block ends with the checksum, followed by the index and the footer."""
+@cache
+def _table() -> list[int]:
+    """Return the remainder of each byte."""
+    remainders = list(range(256))
+    for _ in range(8):
+        remainders = [value >> 1 ^ (_POLYNOMIAL if value & 1 else 0) for value in remainders]
+    return remainders
 
-    #: The least compression effort that liblzma supports.
-    _FILTER = {
-        "id": lzma.FILTER_LZMA2,
-        "preset": 0,
-        "dict_size": 4096,
-        "mode": lzma.MODE_FAST,
-        "mf": lzma.MF_HC3,
-        "nice_len": 3,
-        "depth": 1,
-    }
-    _FOOTER_BYTES = 12
 
-    def __init__(self) -> None:
-        self._compressor = lzma.LZMACompressor(lzma.FORMAT_XZ, lzma.CHECK_CRC64, filters=[self._FILTER])
-        self._end = b""
-        self._empty = True
-
-    def update(self, data: bytes) -> None:
-        """Add data."""
-        self._empty = self._empty and not data
-        self._end = (self._end + self._compressor.compress(data))[-256:]
-
-    def digest(self) -> bytes:
-        """Return the 8 bytes, big-endian. No data may follow."""
-        end = self._end + self._compressor.flush()
-        if self._empty:
-            return bytes(8)
-        index_bytes = 4 * (int.from_bytes(end[-8:-4], "little") + 1)  # from the footer
-        position = len(end) - self._FOOTER_BYTES - index_bytes
-        return end[position - 8 : position][::-1]
+def table_crc64(data: bytes, length: int, crc: int) -> int:
+    """Continue a checksum in Python. The arguments are those of C{lzma_crc64}."""
+    table = _table()
+    crc ^= _ALL_BITS
+    for byte in data[:length]:
+        crc = table[crc & 0xFF ^ byte] ^ crc >> 8
+    return crc ^ _ALL_BITS
 
 
 def _find_lzma_crc64() -> Callable[[bytes, int, int], int] | None:
     """Find liblzma's function of data, length and previous CRC; None if this Python does not have it."""
     try:
         import _lzma
+        import ctypes
 
         symbol = ctypes.CDLL(getattr(_lzma, "__file__", None)).lzma_crc64
     except (ImportError, OSError, AttributeError):
@@ -85,12 +69,12 @@ def _find_lzma_crc64() -> Callable[[bytes, int, int], int] | None:
     return function if function(b"123456789", 9, 0) == _CHECK else None
 
 
-_function = _find_lzma_crc64()
+_function = _find_lzma_crc64() or table_crc64
 
 
-def crc64() -> CRC64 | XZCRC64:
+def crc64() -> CRC64:
     """Create a checksum with the fastest available implementation."""
-    return XZCRC64() if _function is None else CRC64(_function)
+    return CRC64(_function)
 
 
 class CheckedReader(io.BufferedIOBase):

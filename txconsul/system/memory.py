@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-import ctypes
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-_c_library = ctypes.CDLL(None)
-#: Only glibc has it. Other allocators return free pages by themselves.
-_malloc_trim = getattr(_c_library, "malloc_trim", None)
+try:
+    import ctypes
+
+    _c_library = ctypes.CDLL(None)
+    #: Only glibc has it. Other allocators return free pages by themselves.
+    _malloc_trim = getattr(_c_library, "malloc_trim", None)
+except ImportError:  # Python was built without libffi
+    _malloc_trim = None
 
 #: Parameters of glibc's C{mallopt}.
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3

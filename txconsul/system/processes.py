@@ -94,8 +94,10 @@ def open_process(pid: int) -> int:
         return os.pidfd_open(pid)
     if not IS_LINUX:  # the number means another call there
         raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
-    import ctypes
-
+    try:
+        import ctypes
+    except ImportError:
+        raise OSError(errno.ENOSYS, "this Python has neither os.pidfd_open nor ctypes") from None
     descriptor: int = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_OPEN, pid, 0)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import struct
 import sys
@@ -11,8 +10,14 @@ import time
 
 from txconsul.system import IS_LINUX
 
-#: Calls of this library keep the interpreter's lock. Python has these functions itself from 3.13 on.
-_c_library = ctypes.PyDLL(None)
+try:
+    import ctypes
+
+    #: Calls of this library keep the interpreter's lock. Python has these functions itself from 3.13 on.
+    _c_library = ctypes.PyDLL(None)
+    _CAN_SET_TIMERS = sys.maxsize > 2**32  # with 32 bits, the size of a time varies
+except ImportError:  # Python was built without libffi
+    _CAN_SET_TIMERS = False
 
 
 def _setting(seconds: float) -> bytes:
@@ -76,6 +81,6 @@ class _LinuxTimer(ThreadTimer):
 def open_thread_timer(seconds: float) -> ThreadTimer:
     """Return the best timer that this system has. It does not run yet."""
     descriptor = -1
-    if sys.platform == "linux" and IS_LINUX and sys.maxsize > 2**32:  # with 32 bits, the size of a time varies
+    if sys.platform == "linux" and IS_LINUX and _CAN_SET_TIMERS:
         descriptor = _c_library.timerfd_create(time.CLOCK_MONOTONIC, os.O_CLOEXEC)
     return ThreadTimer(seconds) if descriptor < 0 else _LinuxTimer(seconds, descriptor)
