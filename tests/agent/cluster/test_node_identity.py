@@ -59,6 +59,21 @@ class IdentityTestCase(SynchronousTestCase):
         self.assertEqual(len(self.ask("GET", f"/v1/session/info/{session}")), 1)
 
 
+class RenamedDatacenterTests(IdentityTestCase):
+    """All agents restart with another name of their datacenter."""
+
+    def test_nodes(self) -> None:
+        """Each node gets the new name, which DNS puts into the targets of SRV records."""
+        self.start()
+        for agent in (self.client, self.server):
+            agent.kill()
+            agent.configuration["datacenter"] = "paris"
+        self.server.start()
+        self.client.start()
+        self.cluster.advance(30)
+        self.assertEqual([row["Datacenter"] for row in self.ask("GET", "/v1/catalog/nodes")], ["paris", "paris"])
+
+
 class RebuiltTests(IdentityTestCase):
     """A node comes back with its name, and another ID."""
 

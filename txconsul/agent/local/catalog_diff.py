@@ -465,6 +465,7 @@ def same_node(node: RegisterRequest, in_catalog: Node) -> bool:
     """Return whether the catalog has the node as it registers itself."""
     return (
         node.id == in_catalog.id
+        and node.datacenter == in_catalog.datacenter
         and node.address == in_catalog.address
         and node.locality == in_catalog.locality
         and (node.tagged_addresses or {}) == (in_catalog.tagged_addresses or {})
