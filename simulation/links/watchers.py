@@ -25,6 +25,7 @@ REPEATED = ("kv/?keys&stale", "catalog/service/db?cached", "health/service/db?ca
 _INTENTIONS = "connect/intentions/match?by=destination&name=web&cached"
 _NEW_ADDRESS = "192.0.2.2"
 _HANDLER_PORT = 80
+_FIRST_CALLS_SECONDS = 15.0
 _OK = "HTTP/1.1 200 OK\r\nContent-Length: 0"
 
 
@@ -112,7 +113,18 @@ class LinkWatchers:
         self._scenario.write(agent, "catalog/register", body)
 
     def _shows(self, path: str, text: str, token: str = "") -> bool:
-        return text.encode() in self._agent.ask("GET", f"/v1/{path}", b"", {"X-Consul-Token": token}).body
+        """
+        Return whether a response has a text.
+
+        For some seconds after its first call to a datacenter, a server may send stale reads to one without a leader.
+        Such a response says so, and the read is repeated once after that time.
+        """
+        ask = partial(self._agent.ask, "GET", f"/v1/{path}", b"", {"X-Consul-Token": token})
+        response = ask()
+        if self._datacenter != "dc1" and response.headers.get("x-consul-knownleader") == "false":
+            self._cluster.advance(_FIRST_CALLS_SECONDS)
+            response = ask()
+        return text.encode() in response.body
 
     def _add(self, name: str) -> Callable[[bytes], None]:
         """Add a watcher, and return the function that gets its data."""
