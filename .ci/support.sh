@@ -2,7 +2,9 @@
 
 # The same commit gives the same result: `tox -e search` tries other seeds and orders of sets.
 unset TXCONSUL_SEED_BASE TXCONSUL_TRIES PYTHONDONTWRITEBYTECODE PYTHONPATH
-export PYTHONHASHSEED=1 PIP_CONSTRAINT=$PWD/.ci/constraints.txt PIP_DISABLE_PIP_VERSION_CHECK=1
+export PYTHONHASHSEED=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+# pip splits this variable at spaces.
+export PIP_CONSTRAINT=file://${PWD// /%20}/.ci/constraints.txt
 # Python compiles the modules that are imported. Most of those that pip installs are not.
 export PIP_COMPILE=false
 

@@ -132,7 +132,7 @@ class ServerStartTests(SynchronousTestCase):
 
     def start(self, command_of, name: str, invitation: str | None, is_secured: bool = False) -> list[str] | None:
         """The flags with which a container starts its agent, or None if it waits."""
-        directory = Path(self.mktemp()).absolute()
+        directory = Path(os.path.relpath(self.mktemp()))  # the checkout's path may have a space
         data, file = directory / "data", directory / "invitation"
         (data / "secure").mkdir(parents=True)
         if is_secured:

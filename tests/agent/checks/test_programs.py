@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import tempfile
 from typing import Any
 
@@ -218,10 +219,10 @@ class ProgramTests(TestCase):
         self.assertEqual(program.output.text(), "begun\n")
 
     def fifo(self) -> str:
-        """A new one; its path."""
+        """Make a named pipe, and return its path for a shell."""
         self.path = os.path.abspath(self.mktemp())
         os.mkfifo(self.path)
-        return self.path
+        return shlex.quote(self.path)
 
     async def test_cannotStart(self) -> None:
         """The output says why a program cannot be run."""

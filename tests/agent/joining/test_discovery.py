@@ -101,7 +101,7 @@ class ProgramTests(TestCase):
 
     def script(self, *lines: str) -> str:
         """Return an entry that runs a shell script."""
-        path = os.path.abspath(self.mktemp())
+        path = os.path.relpath(self.mktemp())  # the checkout's path may have a space
         with open(path, "w") as file:
             file.write("\n".join(lines))
         return f"exec=/bin/sh {path}"
