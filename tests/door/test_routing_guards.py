@@ -141,6 +141,28 @@ class TokenTests(_RoutingTestCase):
             self.ask(method, Context(token=token), datacenter="dc2")
             self.assertEqual(self.sent, [(DATACENTER, "dc2", sent)])
 
+    def test_refusalOfLocalToken(self):
+        """A missing permission in another datacenter has the cause added if the token is local. No other error has."""
+        self.served.token("local", 2, local=True)
+        cause = ". The request's token is local to dc1; other datacenters need a global token."
+        for token, error, added in (
+            ("local", PermissionDenied(), cause),
+            ("local", PermissionDenied("token does not exist: ACL not found"), ""),
+            ("local", NoLeader(), ""),
+            ("boss", PermissionDenied(), ""),
+            ("", PermissionDenied(), ""),
+        ):
+            self.errors = [error]
+            failure = self.failureResultOf(self.ask(context=Context(token=token), datacenter="dc2"), type(error))
+            self.assertEqual(str(failure.value), f"{error}{added}")
+
+    def test_refusalOfSubstitute(self):
+        """The refusal of a local token's global substitute is unchanged."""
+        self.served.token("local", 2, local=True)
+        self.server.secure, self.errors = SimpleNamespace(global_token_for=lambda token: "global"), [PermissionDenied()]
+        failure = self.failureResultOf(self.ask(context=Context(token="local"), datacenter="dc2"))
+        self.assertEqual(str(failure.value), PermissionDenied.text)
+
     def test_notCaughtUp(self):
         """A server that cannot know whether a token is local holds its requests to other datacenters."""
         self.set_status(is_leader=False, caught_up=False)

@@ -6,12 +6,13 @@ from collections.abc import Callable
 from typing import Any
 
 from msgspec.structs import replace
+from twisted.internet.defer import maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.method_registry import Endpoint, Read, as_server
 from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
-from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, TxconsulError
+from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, PermissionDenied, TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.query import Context, FromAgent
 
@@ -48,6 +49,9 @@ class Forwarding:
             context = not_relayed(context, token)
             if getattr(request, "token", ""):
                 request = replace(request, token="")
+            if not token:
+                anonymous = maybeDeferred(self.forward, endpoint, request, context, retry, where)
+                return anonymous.addErrback(self._name_local_token)
         after = self._after_primary(endpoint, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
             context = not_relayed(context, context.token)
@@ -85,6 +89,15 @@ class Forwarding:
         if server.secure is None or endpoint.name.startswith("ACL."):
             return ""
         return server.secure.global_token_for(token)
+
+    def _name_local_token(self, failure: Failure) -> Failure:
+        """Add the cause to the refusal of a request that went without its local token. Consul's text stays first."""
+        if PermissionDenied.text not in str(failure.value):
+            return failure
+        cause = (
+            f"The request's token is local to {self._agent.status.datacenter}; other datacenters need a global token."
+        )
+        return Failure(PermissionDenied(f"{str(failure.value).removesuffix('.')}. {cause}"))
 
     def _on_forward_failed(
         self,
