@@ -245,7 +245,11 @@ def public_text(error: BaseException | str) -> str:
 
 
 class Job:
-    """The results of one job. Its times are those of the reactor's clock."""
+    """
+    The results of one job. Its times are those of the reactor's clock.
+
+    @ivar advice: what to do about the present failures, in place of the action of its kind. It ends with them.
+    """
 
     def __init__(self, name: str, seconds: Callable[[], float], subject: str = "") -> None:
         """
@@ -263,7 +267,7 @@ class Job:
         self._succeeded_at: float | None = None
         self._failed_at: float | None = None
         self._failing_since: float | None = None
-        self._error = ""
+        self._error = self.advice = ""
         self._failures = 0
         self._is_lasting = False
         self._deadline = inf
@@ -288,6 +292,7 @@ class Job:
     def idle(self) -> None:
         """There is nothing to do, so earlier failures no longer matter. This is not a success."""
         self._failing_since, self._failures, self._is_lasting, self._deadline = None, 0, False, inf
+        self.advice = ""
 
     def failed(self, error: BaseException | str, *, lasting: bool = False) -> None:
         """
@@ -338,7 +343,7 @@ class Job:
             subject=self.subject,
             title=kind.title,
             area=kind.area,
-            action=kind.action,
+            action=self.advice or kind.action,
             state=state,
             last_success=time_of_day(self._succeeded_at),
             last_error=error,

@@ -294,6 +294,28 @@ class PeeringTests(JobsTestCase):
         self.assertEqual((self.stream("dc1").is_failing, self.stream("dc1").overdue), (True, True))
         self.cluster.until(lambda: self.stream("dc1").state == OK, 30)
 
+    def test_newTokenAdvised(self) -> None:
+        """A new token is advised only while none of the peer's addresses responds."""
+        self.peer()
+        server = self.leader()
+        server.kill()
+        self.cluster.advance(SHOWN_SECONDS)
+        self.assertIn("new token", self.stream("dc2").action)
+        server.start()
+        self.cluster.until(lambda: self.stream("dc2").state == OK, 60)
+        self.assertNotIn("new token", self.stream("dc2").action)
+
+    @slow
+    def test_peerWithoutLeader(self) -> None:
+        """No token is advised while one of the peer's servers responds."""
+        self.peer(3)
+        leader = self.leader()
+        next(server for server in self.cluster.servers if server is not leader).kill()
+        leader.kill()
+        self.cluster.advance(30)
+        self.assertTrue(self.stream("dc2").is_failing)
+        self.assertNotIn("new token", self.stream("dc2").action)
+
     def test_peerNeverCalls(self) -> None:
         """A leader that has never had the stream knows that it is missing."""
         self.peer()

@@ -183,6 +183,34 @@ class PeeringTests(TwoClusters):
         self.cluster.advance(2)
         self.assertEqual(self.ask("server1", "GET", "peerings"), [])
 
+    def test_noTokenAfterEnd(self) -> None:
+        """A terminated peering gives no token. After the deletion that the error advises, a new one works."""
+        self.ask("dc2-server1", "DELETE", "peering/one")
+        self.cluster.advance(2)
+        refused = self.cluster["client1"].ask("POST", "/v1/peering/token", {"PeerName": "two"})
+        self.assertIn(b"txconsul peering delete -name=two", refused.body)
+        self.ask("server1", "DELETE", "peering/two")
+        self.cluster.advance(2)
+        self.peer()
+        self.assertEqual(self.state("server1", "two")[0], "ACTIVE")
+
+    def test_earlierTokenAfterEnd(self) -> None:
+        """An unused token is refused after its peering has ended."""
+        self.ask("server1", "POST", "peering/token", {"PeerName": "three"})  # keeps the port open
+        token = self.ask("server1", "POST", "peering/token", {"PeerName": "two"})
+        self.ask("dc2-server1", "DELETE", "peering/one")
+        self.cluster.advance(2)
+        refused = self.cluster["dc2-server1"].ask("POST", "/v1/peering/establish", {"PeerName": "one", **token})
+        self.assertIn(b"the peering of this token has ended", refused.body)
+
+    def test_tokenForTerminatedDialer(self) -> None:
+        """The dialing side can use a new token without deleting its terminated peering."""
+        self.share()
+        self.ask("server1", "DELETE", "peering/two")
+        self.cluster.advance(2)
+        self.peer()
+        self.assertEqual(self.seen(), [("server1", "passing")])
+
     def test_endedByWhoIsCalled(self) -> None:
         """The other way round."""
         self.share()

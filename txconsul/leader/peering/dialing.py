@@ -32,6 +32,12 @@ FOLLOWER_RETRY = Backoff(0.01, 8.0)
 FOLLOWER_ROUNDS = 5
 #: Seconds between two attempts to move a direct stream to a gateway.
 PROBE_SECONDS = 5.0
+#: The doctor's advice when no address responds. Without a stream, only a token brings new addresses.
+_NEW_TOKEN_ADVICE = (
+    "None of the peer's addresses responds. Check that it runs, and that its gRPC port or mesh gateway can be reached."
+    " If its addresses have changed, generate a new token there (txconsul peering generate-token), and use it here"
+    " (txconsul peering establish). Keep the peering's names, and do not delete it."
+)
 
 
 class _Outcome(Enum):
@@ -136,6 +142,8 @@ class PeerDialer:
             outcomes = await self._call_each(gateways, is_direct=False)
             if not gateways or (may_bypass and outcomes == {_Outcome.UNREACHABLE}):
                 outcomes = await self._call_each(self._addresses.direct, is_direct=True)
+                if outcomes == {_Outcome.UNREACHABLE}:
+                    self._link.job.advice = _NEW_TOKEN_ADVICE
             if _Outcome.STREAMED in outcomes:
                 follower_rounds = 0
                 if self._clock.seconds() - started > LOST_SECONDS:  # no quick failure, so a new call may work at once
@@ -177,6 +185,8 @@ class PeerDialer:
         if link.received != received:
             outcome = _Outcome.STREAMED
             self._errors.clear()
+        if outcome is not _Outcome.UNREACHABLE:
+            link.job.advice = ""
         if problem:
             link.job.failed(problem, lasting=True)
             self._warn(f" at {address}" if self._is_direct else f" through the mesh gateway at {address}", problem)

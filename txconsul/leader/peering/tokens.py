@@ -112,6 +112,11 @@ class PeeringTokens:
         peering = self._store.peerings.by_name(request.peer_name)
         if peering is None:
             peering = Peering(id=self._new_id(), name=request.peer_name, meta=request.meta or {})
+        elif not peering.is_active:
+            raise InvalidRequest(
+                f"cannot generate a token: the peering {quote(peering.name)} has ended. Delete it (txconsul peering"
+                f" delete -name={peering.name}), and try again when it is no longer listed"
+            )
         elif peering.dials:
             raise InvalidRequest(
                 f"cannot create peering with name: {quote(peering.name)}; there is already an established peering"
@@ -140,6 +145,9 @@ class PeeringTokens:
         stored = self._store.peerings.secrets(request.peer_id).establishment
         if stored is None or not same_secret(stored.secret_id, request.establishment_secret):
             raise PermissionDenied("invalid peering establishment secret")
+        peering = self._store.peerings.get(request.peer_id)
+        if peering is None or not peering.is_active:
+            raise PermissionDenied("the peering of this token has ended")
         secrets_request = SecretsWriteRequest(peer_id=request.peer_id, exchange_secret=exchanged)
         await self._peers.apply(Command.PEERING_SECRETS_WRITE, secrets_request)
         return secret
