@@ -7,11 +7,12 @@ from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.chains import HTTP, compiled
-from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated, instance, proxy_of
-from txconsul.records.catalog.services import NodeService
+from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated, instance, known, proxy_of, reach
+from txconsul.records.catalog.services import NodeService, PeeringServiceMeta, ServiceConnect
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.endpoints import Instances
@@ -106,6 +107,42 @@ class GatewayTests(SynchronousTestCase):
             },
         )
         self.assertEqual((there[CLUSTER][far]["type"], [*there[ENDPOINT]]), ("STRICT_DNS", [own]))
+
+
+class EjectionTests(SynchronousTestCase):
+    """How many gateways of a peer a sidecar may eject."""
+
+    REDIRECT = {"Redirect": {"Service": "db", "Peer": "one"}}
+    FAILOVER = {"Failover": {"*": {"Targets": [{"Peer": "one"}]}}}
+
+    def ejectable(self, resolver: dict[str, Any], statuses: list[str], local: str = "passing", **upstream: Any) -> int:
+        """Return the number for gateways with these statuses. C{local} is the status of this cluster's instance."""
+        connect = ServiceConnect(peer_meta=PeeringServiceMeta(sni=("db",), spiffe_id=(service("one", "db"),)))
+        nodes = [instance(f"10.0.0.{n}", status, connect=connect) for n, status in enumerate(statuses, 1)]
+        reached = reach(compiled("db", {"Kind": "service-resolver", "Name": "db", **resolver}), *nodes, **upstream)
+        for id, target in reached.targets.items():
+            if target.peer is None:
+                reached.targets[id] = replace(target, instances=Instances(nodes=[instance("10.0.1.1", local)]))
+        (percent,) = found(generated(known(reached))[CLUSTER], "max_ejection_percent")
+        return int(percent) * len(nodes) // 100
+
+    def test_lastHealthyStays(self) -> None:
+        """Without a failover, all healthy gateways but one may be ejected."""
+        for healthy in (1, 2, 3):
+            for critical in (0, 1, 4):
+                statuses = ["passing"] * healthy + ["critical"] * critical
+                self.assertEqual(self.ejectable(self.REDIRECT, statuses), healthy - 1, statuses)
+
+    def test_failover(self) -> None:
+        """The last gateway may be ejected only while another target is healthy."""
+        self.assertEqual(
+            [self.ejectable(self.FAILOVER, ["passing"], local) for local in ("passing", "critical")], [1, 0]
+        )
+
+    def test_ownSetting(self) -> None:
+        """A user's limit wins."""
+        config = {"passive_health_check": {"max_ejection_percent": 100}}
+        self.assertEqual(self.ejectable(self.REDIRECT, ["passing"], config=config), 1)
 
 
 def service(cluster: str, name: str) -> str:

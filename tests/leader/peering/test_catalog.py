@@ -10,8 +10,8 @@ from tests.state.driving import Driven
 from txconsul.leader.peering.addresses import advertised_addresses
 from txconsul.leader.peering.exports import ALL_SERVICES, present_state, resources_of
 from txconsul.leader.peering.imports import of_list, of_service
-from txconsul.records.catalog.nodes import DeregisterRequest
-from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceAddress
+from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, Node
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceAddress, Weights
 from txconsul.records.command import Command
 from txconsul.records.config_entry.exported_services import (
     ExportedService,
@@ -87,12 +87,31 @@ class CatalogTests(SynchronousTestCase):
         (one,) = present_state(it.here.store, "east", resources_of("web")[0], "dc1").nodes  # type: ignore[attr-defined]
         self.assertEqual(one.service.tagged_addresses, {"lan": ServiceAddress(address="10.0.0.1")})
         self.assertEqual([(check.check_id, check.status) for check in one.checks], [("w:overall-check", "critical")])
-        it.here.check("n1", "_node_maintenance", "critical")
-        (one,) = present_state(it.here.store, "east", resources_of("web")[0], "dc1").nodes  # type: ignore[attr-defined]
-        self.assertEqual(one.checks[0].status, "maintenance")
         it.share("*")
         self.assertEqual(present_state(it.here.store, "east", ALL_SERVICES, "dc1").services, ("web",))  # type: ignore[attr-defined]
         self.assertEqual(present_state(it.here.store, "west", ALL_SERVICES, "dc1").services, ())  # type: ignore[attr-defined]
+
+    def test_exportedMaintenance(self) -> None:
+        """An instance is exported as critical while it or its node is in maintenance."""
+        for check, service_id in (("_node_maintenance", ""), ("_service_maintenance:w", "w")):
+            here = Clusters().here
+            here.register("n1", service=NodeService(id="w", service="web"))
+            here.check("n1", check, "critical", service_id=service_id)
+            (one,) = present_state(here.store, "east", resources_of("web")[0], "dc1").nodes  # type: ignore[attr-defined]
+            self.assertEqual(one.checks[0].status, "critical")
+
+    def test_importedMaintenance(self) -> None:
+        """Consul's status C{maintenance} is stored as critical, and only once."""
+        it = Clusters()
+        sent = CheckServiceNode(
+            node=Node(node="n1", address="10.0.0.1"),
+            service=NodeService(id="w", service="web", port=80, weights=Weights(passing=1, warning=1)),
+            checks=(HealthCheck(node="n1", check_id="w:overall-check", service_id="w", status="maintenance"),),
+        )
+        for command, record in of_service(it.there.store, "far", "web", [sent]):
+            it.there.apply(command, record)
+        self.assertEqual(it.seen(), {("n1", "w", 80, "critical")})
+        self.assertEqual(of_service(it.there.store, "far", "web", [sent]), [])
 
     def test_otherCase(self) -> None:
         """A node or instance that comes back with its name in another case is not removed as the former one."""

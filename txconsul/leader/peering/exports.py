@@ -33,7 +33,7 @@ from txconsul.state.store import Store
 #: The suffix for the service name of mesh gateways that lead to an exported service. Exported services cannot have it.
 _PROXY_SUFFIX = "-sidecar-proxy"
 #: In increasing order of severity.
-_STATUSES = (PASSING, WARNING, CRITICAL, MAINTENANCE)
+_STATUSES = (PASSING, WARNING, CRITICAL)
 
 
 class ExportedResource(NamedTuple):
@@ -191,8 +191,8 @@ def _combined_checks(instance: CheckServiceNode) -> tuple[HealthCheck, ...]:
     assert instance.service is not None
     checks, id = instance.checks or (), instance.service.id or instance.service.service
     status = max([check.status for check in checks if check.status in _STATUSES], key=_STATUSES.index, default=PASSING)
-    if any(check.check_id.startswith(MAINTENANCE_IDS) for check in checks):
-        status = MAINTENANCE
+    if any(check.status == MAINTENANCE or check.check_id.startswith(MAINTENANCE_IDS) for check in checks):
+        status = CRITICAL  # a peer that runs Consul would take the status "maintenance" for healthy
     return (
         HealthCheck(
             check_id=f"{id}:overall-check",

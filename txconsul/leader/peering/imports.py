@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, RegisterRequest, registration_of
 from txconsul.records.command import Command
-from txconsul.records.health import HealthCheck
+from txconsul.records.health import CRITICAL, MAINTENANCE, HealthCheck
 from txconsul.state.catalog.reads import Catalog
 from txconsul.state.store import Store
 
@@ -45,7 +45,9 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
     catalog = store.of_peer_for_reading(peer).catalog
     existing = {_key(instance): instance for instance in catalog.check_service_nodes(name)[1]}
     received = {
-        _key(instance): instance for instance in instances if instance.node is not None and instance.service is not None
+        _key(instance): _critical_in_maintenance(instance)
+        for instance in instances
+        if instance.node is not None and instance.service is not None
     }
     changes: list[Change] = []
     for key, instance in received.items():
@@ -61,6 +63,14 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
             ]
     gone = [key for key in existing if key not in received]
     return changes + _removals(catalog, peer, gone, {node for node, _ in received})
+
+
+def _critical_in_maintenance(instance: CheckServiceNode) -> CheckServiceNode:
+    """Replace the status C{maintenance}, which Consul and txconsul 0.7.0 export. It would count as healthy."""
+    checks = [
+        replace(check, status=CRITICAL) if check.status == MAINTENANCE else check for check in instance.checks or ()
+    ]
+    return replace(instance, checks=tuple(checks))
 
 
 def _removals(catalog: Catalog, peer: str, gone: list[Instance], keep: Container[str] = ()) -> list[Change]:

@@ -33,7 +33,7 @@ from txconsul.xds.builders.clusters import (
     outlier_detection,
 )
 from txconsul.xds.builders.custom_resources import add_custom_cluster, add_custom_listener, parse_setting
-from txconsul.xds.builders.endpoints import Instances, add_endpoints
+from txconsul.xds.builders.endpoints import Instances, add_endpoints, health_and_weight
 from txconsul.xds.builders.filters import gateway_connection_manager, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import (
@@ -230,10 +230,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, in_order))
         for (member, id), stat_name in zip(members.items(), stat_names, strict=True):
             target = upstream.targets[id]
-            # A peer may know nothing of the health behind its gateways. Then failures must be able to eject them all.
-            # So they must for all instances of a zone.
-            near = target.instances.near
-            ejection = {"max_ejection_percent": 100} if target.peer is not None or (near and near.region) else {}
+            others = [upstream.targets[other].instances for other in members.values() if other != id]
             cluster = Cluster(
                 name=member,
                 stat_name=stat_name,
@@ -241,7 +238,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
                 connect_timeout=resolver.connect_timeout,
                 tls=target.tls,
                 limits=settings.limits | retries,
-                outlier_detection=ejection | outlier_detection(settings),
+                outlier_detection=_ejection_limit(target, others) | outlier_detection(settings),
                 load_balancer=node.load_balancer,
                 is_target=upstream.upstream.destination_type != PREPARED_QUERY,
             )
@@ -249,6 +246,25 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
                 add_peer_roots(out, target.peer)
             yield from add_cluster_with_instances(out, cluster, target.instances)
             yield
+
+
+def _ejection_limit(target: UpstreamTarget, others: Sequence[Instances]) -> Message:
+    """
+    Return how many endpoints errors may eject, as fields of Envoy's C{OutlierDetection}. A user's setting replaces it.
+
+    All instances of a zone may be ejected. So may all gateways to a peer, which may know nothing of the health behind
+    them. But the last healthy gateway stays unless another target can take its traffic.
+
+    @param others: the instances of the other targets of its failover.
+    """
+    instances = target.instances
+    if target.peer is None:
+        return {"max_ejection_percent": 100} if instances.near and instances.near.region else {}
+    if any(not other.lead_nowhere and other.has_healthy for other in others):
+        return {"max_ejection_percent": 100}
+    healthy = sum(health_and_weight(node, only_passing=instances.only_passing)[0] for node in instances.nodes)
+    # Envoy's percentage is of all endpoints, so the limit is just below the share of the healthy ones.
+    return {"max_ejection_percent": (100 * healthy - 1) // len(instances.nodes) if healthy else 99}
 
 
 def _allows_custom(out: Output, routing: UpstreamRouting, setting: str) -> bool:
