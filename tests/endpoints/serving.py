@@ -128,6 +128,10 @@ class NobodyLooks:
         """No server has reported its index."""
         return 0
 
+    def missing_in_gossip(self) -> tuple[str, ...]:
+        """No server is missing."""
+        return ()
+
     def is_read_replica(self, id: str) -> bool:
         """No server is one."""
         return False

@@ -17,10 +17,13 @@ class Raft:
     """A group with the leader C{a}. Its changes are committed immediately."""
 
     id = leader_id = "a"
+    term = UP_TO_DATE.last_term
     is_running = is_leader = True
 
     def __init__(self, voters: str, nonvoters: str = "") -> None:
         self.core = SimpleNamespace(log=SimpleNamespace(last=UP_TO_DATE.last_index, last_term=UP_TO_DATE.last_term))
+        self.responding: set[str] = set()
+        self.core.responding = lambda now: self.responding
         self.servers = dict.fromkeys(voters, Suffrage.VOTER) | dict.fromkeys(nonvoters, Suffrage.NONVOTER)
         self.addresses: dict[str, str] = {}
         self.broken = False

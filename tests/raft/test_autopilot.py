@@ -208,11 +208,11 @@ class RemovalsTests(SynchronousTestCase):
 
     def test_switchedOff(self) -> None:
         """Nothing is removed if the operator has disabled this."""
-        self.assertEqual(removals(group("abc"), [], AutopilotSettings(cleanup_dead_servers=False)), [])
+        self.assertEqual(removals(group("abc"), [], AutopilotSettings(cleanup_dead_servers=False), ()), [])
 
     def test_minority(self) -> None:
         """At most a minority of the voters is removed at a time, and all dead non-voters."""
-        changes = removals(group("abcde", "xy"), [*known("ab"), *known("cdex", NodeStatus.FAILED)], SETTINGS)
+        changes = removals(group("abcde", "xy"), [*known("ab"), *known("cdex", NodeStatus.FAILED)], SETTINGS, ())
         self.assertEqual([(one.kind, one.id) for one in changes], [
             (ChangeKind.FORCE_LEAVE, "x"),
             (ChangeKind.REMOVE, "y"),
@@ -224,14 +224,14 @@ class RemovalsTests(SynchronousTestCase):
     def test_minQuorum(self) -> None:
         """At least C{min_quorum} voters remain."""
         found = [*known("abcd"), *known("e", NodeStatus.LEFT)]
-        self.assertEqual(removals(group("abcde"), found, AutopilotSettings(min_quorum=5)), [])
-        self.assertEqual(len(removals(group("abcde"), found, AutopilotSettings(min_quorum=4))), 1)
+        self.assertEqual(removals(group("abcde"), found, AutopilotSettings(min_quorum=5), ()), [])
+        self.assertEqual(len(removals(group("abcde"), found, AutopilotSettings(min_quorum=4), ())), 1)
 
     @given(st.integers(1, 9), st.integers(0, 9), st.integers(0, 9))
     def test_majorityStays(self, voters: int, gone: int, quorum: int) -> None:
         """More than half of the voters always remain, and C{min_quorum} of them."""
         letters = "abcdefghi"[:voters]
         found = known(letters[min(gone, voters) :])
-        removed = len(removals(group(letters), found, AutopilotSettings(min_quorum=quorum)))
+        removed = len(removals(group(letters), found, AutopilotSettings(min_quorum=quorum), ()))
         self.assertGreater(voters - removed, removed)
         self.assertTrue(removed == 0 or voters - removed >= quorum)

@@ -150,6 +150,9 @@ class AutopilotStatus(Protocol):
     def is_read_replica(self, id: str) -> bool:
         """Whether gossip reports a server as a read replica."""
 
+    def missing_in_gossip(self) -> tuple[str, ...]:
+        """Return the IDs of the servers of the group that are suspect or not alive in this server's gossip."""
+
     def zone_of(self, id: str) -> str:
         """The redundancy zone of a server; empty if it has none."""
 

@@ -63,10 +63,10 @@ class ServerPool(Protocol):
         """The node name of the server with an id; empty if unknown."""
 
     def stats(self, server: Known) -> Deferred[Stats]:
-        """Request the statistics of another server."""
+        """Request the statistics of another server, also of one that gossip does not have."""
 
     def force_leave(self, name: str) -> None:
-        """Mark a failed node as left."""
+        """Mark a failed server as left, also in the WAN pool."""
 
 
 class Autopilot(Service):
@@ -165,7 +165,7 @@ class Autopilot(Service):
         contact, log = consensus.last_contact(), consensus.core.log
         self._last = Stats(NEVER if contact is None else contact, log.last_term, log.last)
         self._stats[consensus.id] = self._last
-        for server in self._group.servers():
+        for server in self._servers_to_ask():
             if server.id == consensus.id or server.status is NodeStatus.LEFT:
                 continue
             if server.id in self._requests:
@@ -180,6 +180,14 @@ class Autopilot(Service):
             )
         self._end = self._clock.callLater(CHECK_SECONDS / 2, self._assess)
         self._assess_if_complete()
+
+    def _servers_to_ask(self) -> Iterable[Known]:
+        """Return the servers in gossip, and at the leader also those that only respond in Raft."""
+        known, only_in_raft = {server.id: server for server in self._group.servers()}, self.only_in_raft()
+        for server in self._consensus.configuration.servers:
+            if server.id in only_in_raft:
+                known.setdefault(server.id, Known(server.id, server.id, server.address, NodeStatus.UNKNOWN))
+        return known.values()
 
     def _warn(self, message: str, **values: str) -> None:
         """Log a warning, on the leader only, so that the message appears once."""
@@ -243,6 +251,16 @@ class Autopilot(Service):
         return {id: meta.get(tag, "") for id, meta in metas.items() if meta and (tag in meta or _SEGMENT_KEY in meta)}
 
     # ---- results ----
+
+    def missing_in_gossip(self) -> tuple[str, ...]:
+        """Return the IDs of the servers of the group that are suspect or not alive in this server's gossip."""
+        alive = {one.id for one in self._group.servers() if one.status is NodeStatus.ALIVE and not one.is_suspect}
+        return tuple([server.id for server in self._consensus.configuration.servers if server.id not in alive])
+
+    def only_in_raft(self) -> set[str]:
+        """Return the IDs of the servers that respond to this leader in Raft, but are failed or unknown in gossip."""
+        others = {server.id for server in self._group.servers() if server.status in (NodeStatus.ALIVE, NodeStatus.LEFT)}
+        return self._consensus.core.responding(self._clock.seconds()) - others
 
     def last_index(self, id: str) -> int:
         """The last reported log index of a server; 0 if there is none."""

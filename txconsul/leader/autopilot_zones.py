@@ -48,7 +48,8 @@ class ZoneVoters:
         # An assessment from before a change of the leader or of the tag has other roles or zones.
         if health is None or health.leader != consensus.id or health.zone_tag != settings.zone_tag:
             return None
-        return autopilot_zones.next_change(consensus.configuration, health, settings, self._clock.seconds(), leaving)
+        now, kept = self._clock.seconds(), self._autopilot.only_in_raft()
+        return autopilot_zones.next_change(consensus.configuration, health, settings, now, leaving, kept=kept)
 
     async def adjust(self) -> None:
         """Promote and demote servers until the voters are right, or no change is safe."""
@@ -97,5 +98,5 @@ class ZoneVoters:
         health, settings = self._autopilot.health, self._autopilot.settings
         if health is None or health.zone_tag != settings.zone_tag:
             return []
-        known = list(self._group.servers())
-        return autopilot_zones.standby_removals(self._consensus.configuration, known, health, settings)
+        known, kept = list(self._group.servers()), self._autopilot.only_in_raft()
+        return autopilot_zones.standby_removals(self._consensus.configuration, known, health, settings, kept)

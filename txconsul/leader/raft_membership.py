@@ -22,6 +22,7 @@ from twisted.logger import Logger
 from txconsul.consensus import Consensus
 from txconsul.errors import Unavailable
 from txconsul.leader.autopilot import Autopilot, ServerPool
+from txconsul.leader.gossip_quorum import GossipQuorum
 from txconsul.leader.guards import Admission
 from txconsul.metrics.jobs import Job
 from txconsul.raft.autopilot import ChangeKind, ServerChange, demotions, promotions, removals
@@ -56,6 +57,7 @@ class RaftMembership(Service):
         self._refused: dict[str, str] = {}
         #: The tag in effect and the ignored one, as last logged.
         self._logged_tags = ("", "")
+        self.gossip = GossipQuorum(autopilot, consensus, clock)
         autopilot.on_assessed = self._on_assessed
 
     def startService(self) -> None:
@@ -63,6 +65,7 @@ class RaftMembership(Service):
         super().startService()
         self._logged_tags = ("", "")
         self._refused.clear()
+        self.gossip = GossipQuorum(self._autopilot, self._consensus, self._clock)
         self._loop.start(ACT_SECONDS, now=False)
 
     def stopService(self) -> None:
@@ -77,12 +80,17 @@ class RaftMembership(Service):
         return ZoneVoters(self._autopilot, self._consensus, self._group, self._clock, self._make)
 
     def _on_assessed(self) -> None:
-        """With zones, the voters are changed after each assessment: a standby should take over soon."""
+        """Do what should not wait for the next round: hand over without gossip, or change the voters of zones."""
         if not self.running:
             return
         tag = self._autopilot.settings.zone_tag
         self._log_zone_tags(tag, self._autopilot.ignored_zone_tag)
-        if tag and not self._changing.locked:
+        self.gossip.check()
+        if self._changing.locked:
+            return
+        if (transfer := self.gossip.take_hand_over()) is not None:
+            self._track(self.carry_out(lambda: [transfer]))
+        elif tag and self.gossip.is_trusted():
             self._track(self._changing.run(lambda: Deferred.fromCoroutine(self._zones.adjust())))
 
     def _log_zone_tags(self, tag: str, ignored: str) -> None:
@@ -116,9 +124,12 @@ class RaftMembership(Service):
 
     def dead_server_removals(self) -> list[ServerChange]:
         """The changes that remove dead servers now."""
+        if not self.gossip.is_trusted():
+            return []
         if self._autopilot.settings.zone_tag:
             return self._zones.removals()
-        return removals(self._consensus.configuration, self._group.servers(), self._autopilot.settings)
+        kept = self._autopilot.only_in_raft()
+        return removals(self._consensus.configuration, self._group.servers(), self._autopilot.settings, kept)
 
     def carry_out(self, decide: Callable[[], Iterable[ServerChange]], *, needs_all: bool = False) -> Deferred[None]:
         """
@@ -164,7 +175,7 @@ class RaftMembership(Service):
             await consensus.add_voter(change.id, change.address)
         elif change.kind is ChangeKind.DEMOTE:
             await consensus.demote(change.id)
-        elif change.kind is ChangeKind.TRANSFER:
+        elif change.kind in (ChangeKind.TRANSFER, ChangeKind.HAND_OVER):
             await consensus.transfer_leadership(change.id)
         elif change.kind is ChangeKind.REMOVE:
             await consensus.remove(change.id)

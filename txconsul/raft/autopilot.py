@@ -11,7 +11,7 @@ stays a non-voter. With redundancy zones, L{txconsul.raft.autopilot_zones} choos
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
@@ -69,6 +69,7 @@ class Known(NamedTuple):
     A server as gossip reports it.
 
     @ivar address: its Raft address, C{host:port}.
+    @ivar is_suspect: it is alive, but has missed a probe and not refuted that yet.
     """
 
     id: str
@@ -77,6 +78,7 @@ class Known(NamedTuple):
     status: NodeStatus
     version: str = ""
     read_replica: bool = False
+    is_suspect: bool = False
 
 
 class ServerHealth(NamedTuple):
@@ -137,6 +139,7 @@ class ChangeKind(Enum):
     ADD_VOTER = "add as voter"
     DEMOTE = "demote to non-voter"
     TRANSFER = "transfer leadership from a read replica"
+    HAND_OVER = "transfer leadership to a voter whose gossip works"
     REMOVE = "remove from the group"
     FORCE_LEAVE = "force leave in gossip, which removes it from the group"
 
@@ -161,6 +164,19 @@ def quorum(voters: int) -> int:
 
 def _is_voter(server: Server) -> bool:
     return server.suffrage == Suffrage.VOTER
+
+
+def has_gossip_quorum(configuration: Configuration, id: str, missing: Mapping[str, Collection[str]]) -> bool:
+    """
+    Return whether a server gossips with a majority of the voters, itself included.
+
+    Two servers gossip unless one misses the other. A large pool misses a server long before that misses the voters.
+
+    @param missing: by ID, the servers that each one misses in gossip, as far as that is known.
+    """
+    voters = [server.id for server in configuration.servers if _is_voter(server)]
+    lost = [other for other in voters if other != id and (other in missing.get(id, ()) or id in missing.get(other, ()))]
+    return len(voters) - len(lost) >= quorum(len(voters))
 
 
 _ROLES = {
@@ -336,15 +352,19 @@ def addition(configuration: Configuration, id: str, address: str) -> list[Server
     ]
 
 
-def removals(configuration: Configuration, known: Iterable[Known], settings: AutopilotSettings) -> list[ServerChange]:
+def removals(
+    configuration: Configuration, known: Iterable[Known], settings: AutopilotSettings, kept: Collection[str]
+) -> list[ServerChange]:
     """
     Return the changes that remove servers: those that gossip no longer has, and those that failed or left.
 
     Fewer than half of the voters are removed at a time, and at least C{min_quorum} remain.
+
+    @param kept: the IDs of servers that stay, whatever gossip says.
     """
     if not settings.cleanup_dead_servers:
         return []
-    stale = {server.id: server for server in configuration.servers}
+    stale = {server.id: server for server in configuration.servers if server.id not in kept}
     failed: list[tuple[Server, Known]] = []
     for member in known:
         server = stale.pop(member.id, None)

@@ -81,7 +81,12 @@ def minimum_of_voters(settings: AutopilotSettings) -> int:
 
 
 def _members(
-    configuration: Configuration, health: Health, settings: AutopilotSettings, now: float, leaving: str
+    configuration: Configuration,
+    health: Health,
+    settings: AutopilotSettings,
+    now: float,
+    leaving: str,
+    kept: Collection[str],
 ) -> list[_Member]:
     """The votes are those of the configuration, which may have changed since the assessment."""
     needed, members = 0.0 if leaving else stabilization_time(health, settings, now), []
@@ -96,6 +101,8 @@ def _members(
         is_gone = last.known.status is not NodeStatus.ALIVE or server.id == leaving
         works = leads or (last.healthy and not is_gone and silence <= REPORT_SECONDS)
         is_down = not works and (is_gone or max(silence, 0 if last.healthy else now - last.stable_since) > DOWN_SECONDS)
+        if votes and server.id in kept and server.id != leaving:
+            is_down = False
         is_fit = not is_down if votes else works and last.is_stable_for(needed, now)
         known = last.known._replace(address=server.address)
         can_vote = is_fit and not known.read_replica
@@ -134,15 +141,22 @@ def _safe(kind: ChangeKind, member: _Member, voters: Collection[_Member]) -> Zon
 
 
 def next_change(
-    configuration: Configuration, health: Health, settings: AutopilotSettings, now: float, leaving: str = ""
+    configuration: Configuration,
+    health: Health,
+    settings: AutopilotSettings,
+    now: float,
+    leaving: str = "",
+    *,
+    kept: Collection[str],
 ) -> ZoneChange | None:
     """
     Return the next change of the voters; None if they are right, or no change is safe now.
 
     @param leaving: the ID of a server that is about to be removed, and so counts as failed. Its successor need not
         be stable yet.
+    @param kept: the IDs of servers that only gossip has lost. A voter among them is not replaced.
     """
-    members = _members(configuration, health, settings, now, leaving)
+    members = _members(configuration, health, settings, now, leaving, kept)
     minimum = minimum_of_voters(settings)
     wanted = _wanted_voters(members, minimum)
     voters = [member for member in members if member.votes]
@@ -171,7 +185,11 @@ def next_change(
 
 
 def standby_removals(
-    configuration: Configuration, known: Collection[Known], health: Health, settings: AutopilotSettings
+    configuration: Configuration,
+    known: Collection[Known],
+    health: Health,
+    settings: AutopilotSettings,
+    kept: Collection[str],
 ) -> list[ServerChange]:
     """
     Return the changes that remove dead servers. Voters are not among them: L{next_change} takes their votes first.
@@ -183,7 +201,7 @@ def standby_removals(
     failed = {server.id for server in known if server.status is NodeStatus.FAILED}
     staying = {id for id, zone in zones.items() if id in failed and zone not in living}
     staying |= {server.id for server in configuration.servers if server.suffrage == Suffrage.VOTER}
-    return [change for change in removals(configuration, known, settings) if change.id not in staying]
+    return [change for change in removals(configuration, known, settings, kept) if change.id not in staying]
 
 
 def servers_by_zone(health: Health) -> dict[str, list[ServerHealth]]:

@@ -218,6 +218,10 @@ class RaftCore(Elections, Follower):
         leadership = self._leadership
         return leadership is not None and self.log.commit >= leadership.reads_from and now < leadership.lease_until
 
+    def responding(self, now: float) -> set[str]:
+        """Return the IDs of the followers that respond to this leader; none if this server does not lead."""
+        return set() if self._leadership is None else self._leadership.responding(now)
+
     def follower_delays(self, now: float) -> list[float]:
         """Seconds that this leader waits for each voting follower; the pause between heartbeats does not count."""
         progress = [] if self._leadership is None else self._leadership.progress.values()

@@ -227,6 +227,11 @@ class Leadership:
         """
         return max(self._quorum_replied_at, self._since) + self._timing.heartbeat
 
+    def responding(self, now: float) -> set[str]:
+        """Return the followers that have replied within the heartbeat timeout; all, until they had time to reply."""
+        is_new, since = now < self._since + self._timing.silence, now - self._timing.heartbeat
+        return {id for id, progress in self.progress.items() if is_new or progress.replied_at > since}
+
     def confirmed_round(self) -> int:
         """The newest round that a majority has replied to."""
         value = self.quorum(self._rounds.next, _ROUND)

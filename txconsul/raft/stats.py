@@ -13,10 +13,12 @@ class Stats(NamedTuple):
     What a server reports about itself.
 
     @ivar last_contact: seconds since its last contact with the leader, or L{NEVER}.
-    @ivar is_frozen: it has stopped applying committed entries. Autopilot ignores this.
+    @ivar is_frozen: it has stopped applying committed entries. That does not make it unhealthy.
+    @ivar missing_in_gossip: the IDs of the servers of its group that are suspect or not alive in its LAN pool.
     """
 
     last_contact: float = 0.0
     last_term: int = 0
     last_index: int = 0
     is_frozen: bool = False
+    missing_in_gossip: tuple[str, ...] = ()

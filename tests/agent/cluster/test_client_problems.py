@@ -313,10 +313,10 @@ class GossipKeyTests(ProblemsTestCase):
         self.assertFinds("no-servers", "", self.client, RECOVERY)
 
     def test_wrongAtServer(self):
-        """The key is named as the cause also after autopilot has removed the server."""
+        """The key is named as the cause also at the leader, which may be elected again."""
         self.make(3, encrypt=KEY)
         self.start()
-        wrong = [server for server in self.cluster.servers if not server.leads][-1]  # a leader may be elected again
+        wrong = self.cluster.leader()
         wrong.kill()
         wrong.configuration["encrypt"] = OTHER_KEY
         wrong.start()

@@ -50,13 +50,14 @@ class FloodJoin(PeriodicService):
                 self._join(server)
 
     def _join(self, server: ServerParts) -> None:
-        """Join a server, unless it is in the WAN pool, or its tags say that it has none."""
+        """Join a server, unless it is alive in the WAN pool, or its tags say that it has none."""
         name = wan_name_of(server.name, server.datacenter)
+        member = self._wan.core.members.get(name)
         if (
             not server.wan_join_port
             or server.datacenter != self._datacenter
             or name in self._joining
-            or self._wan.core.members.get(name) is not None
+            or (member is not None and member.status is MemberStatus.ALIVE)
             or self._wan.core.is_leaving
             or self._lan.core.tags.get("role") == "node"  # a read replica that has not joined the servers yet
         ):

@@ -284,4 +284,4 @@ def _peer_of(server: ServerParts) -> Peer:
 
 def _to_autopilot_stats(reply: RaftStats) -> Stats:
     contact = NEVER if reply.last_contact == "never" else parse_duration(reply.last_contact) / SECOND
-    return Stats(contact, reply.last_term, reply.last_index, reply.is_frozen)
+    return Stats(contact, reply.last_term, reply.last_index, reply.is_frozen, reply.missing_in_gossip)

@@ -6,17 +6,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred, fail
 
 from txconsul import CONSUL_VERSION
-from txconsul.agent.pools.tags import BUILD
+from txconsul.agent.pools.tags import BUILD, wan_name_of
 from txconsul.errors import NoKnownServers
 from txconsul.gossip.pool import GossipPool
+from txconsul.language.host_port import split_address
 from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id, release_of, server_of, without_feature
+from txconsul.swim.messages import MemberState
 
 _NODE_STATUS = {
     MemberStatus.ALIVE: NodeStatus.ALIVE,
@@ -71,10 +74,15 @@ class ServersOfPool:
     """The members of a gossip pool; see L{txconsul.leader.autopilot.ServerPool}."""
 
     def __init__(
-        self, pool: GossipPool, datacenter: str, request_stats: Callable[[ServerParts], Deferred[Stats]]
+        self,
+        pool: GossipPool,
+        wan: GossipPool | None,
+        datacenter: str,
+        request_stats: Callable[[ServerParts], Deferred[Stats]],
     ) -> None:
         """@param request_stats: requests the Raft statistics of a server."""
         self._pool = pool
+        self._wan = wan
         self._datacenter = datacenter
         self._request_stats = request_stats
 
@@ -94,9 +102,14 @@ class ServersOfPool:
                 _NODE_STATUS.get(part.status, NodeStatus.UNKNOWN),
                 ".".join(map(str, part.build)),
                 part.read_replica,
+                self._is_suspect(part.name),
             )
             for part in self.parts()
         ]
+
+    def _is_suspect(self, name: str) -> bool:
+        member = self._pool.core.swim.members.get(name)
+        return member is not None and member.state is MemberState.SUSPECT
 
     def releases(self) -> dict[str, tuple[int, int, int]]:
         return {part.id: part.release for part in self.parts()}
@@ -105,11 +118,17 @@ class ServersOfPool:
         return next((part.short_name for part in self.parts() if part.id == id), "")
 
     def stats(self, server: Known) -> Deferred[Stats]:
-        """Request the Raft statistics of another server."""
+        """Request the Raft statistics of another server. If gossip lacks it, no feature of it is assumed."""
         for part in self.parts():
             if part.id == server.id:
                 return self._request_stats(part)
-        return fail(NoKnownServers())
+        if (other := next(self.parts(), None)) is None:  # the pool is not open yet
+            return fail(NoKnownServers())
+        host, port = split_address(server.address)
+        return self._request_stats(replace(other, id=server.id, short_name=server.name, host=host, port=port, flags={}))
 
     def force_leave(self, name: str) -> None:
         self._pool.do(lambda node, now: node.force_leave(name, now))
+        wan, wan_name = self._wan, wan_name_of(name, self._datacenter)
+        if wan is not None and wan.node is not None and wan.node.members.get(wan_name) is not None:
+            wan.do(lambda node, now: node.force_leave(wan_name, now))

@@ -121,7 +121,7 @@ class ServerDelegate(ReportingMultiService):
             failed=failed,
             metrics=metrics,
         )
-        group = ServersOfPool(pools.lan, configuration.datacenter, routing.stats)
+        group = ServersOfPool(pools.lan, pools.wan, configuration.datacenter, routing.stats)
         settings = server_settings(configuration, stores.node_id, registration)
         self.server: ServerService = ServerService(
             replace(settings, bootstrap=True) if is_founding else settings,

@@ -72,6 +72,7 @@ def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Au
         group_id=server.consensus.group_id,
         servers=tuple([member.id for member in server.consensus.configuration.servers]),
         is_frozen=server.consensus.is_frozen(),
+        missing_in_gossip=server.autopilot.missing_in_gossip(),
     )
 
 

@@ -49,6 +49,8 @@ RETRY_SECONDS = 5.0
 #: How many members are checked in one reactor turn and written in one batch.
 MEMBERS_PER_TURN = 32
 
+_LEFT = "it left the gossip pool"
+
 
 class Reconcile(Service):
     """While leading: register and deregister members."""
@@ -148,7 +150,7 @@ class Reconcile(Service):
             return
         if reaped:
             self._members.remove(member.name)
-            self._enqueue(member.name, partial(self._reconcile_reaped, replace(member, status=MemberStatus.LEFT)))
+            self._enqueue(member.name, partial(self._reconcile_reaped, member))
         else:
             self._members.put(member)
             self._enqueue(member.name, partial(self._reconcile_member, member))
@@ -167,6 +169,8 @@ class Reconcile(Service):
         if self._members.get(self._own.node) is None:  # before the pool is open, no other member is known
             self._enqueue(self._own.node, self._reconcile_own)
             return
+        if not self._membership.gossip.is_trusted():
+            self._forgets_from = self._clock.seconds() + INTERVAL_SECONDS
         if self._clock.seconds() >= self._forgets_from:
             for name in self._without_member():
                 self._enqueue(name, partial(self._forget, name))
@@ -226,9 +230,11 @@ class Reconcile(Service):
 
     def _reconcile_reaped(self, member: Member) -> Deferred[None] | None:
         """Deregister a member that gossip has forgotten. It is no longer in the index."""
+        left = replace(member, status=MemberStatus.LEFT)
+        responds = member.tags.get("id") in self._consensus.core.responding(self._clock.seconds())
         return self._after(
-            self._update_group(member),
-            lambda: self._update_node(member.name, MemberIndex([member, *self._members.named(member.name)])),
+            None if responds and member.status is MemberStatus.FAILED else self._update_group(left),
+            lambda: self._update_node(member.name, MemberIndex([left, *self._members.named(member.name)])),
         )
 
     def _update_node(self, name: str, members: MemberIndex) -> Deferred[None] | None:
@@ -239,12 +245,12 @@ class Reconcile(Service):
             return None
         if member.status is MemberStatus.FAILED:
             writes = member_registration.writes_for_failed(store, self._members, datacenter, name)
-            return self._write(writes, "its node ID is alive with another name")
+            return self._write_absence(writes, "its node ID is alive with another name")
         if member.status is MemberStatus.LEFT and not self._is_own(member):  # the next leader deregisters this server
             is_reaped = self._members.get(member.name) is None
             if not is_reaped and member_registration.has_returned(store, member):
                 return None
-            return self._write(member_registration.writes_for_gone(store, datacenter, name))
+            return self._write_absence(member_registration.writes_for_gone(store, datacenter, name))
         if member.status is not MemberStatus.ALIVE:
             return None
         if self._is_own(member) and not self._acls_enabled:
@@ -272,7 +278,7 @@ class Reconcile(Service):
     def _deregister_forgotten(self, name: str) -> Deferred[None] | None:
         if not member_registration.is_forgotten(self._store, self._members, name):  # it has joined meanwhile
             return None
-        return self._write(member_registration.writes_for_gone(self._store, self._own.datacenter, name))
+        return self._write_absence(member_registration.writes_for_gone(self._store, self._own.datacenter, name))
 
     def _is_ours(self, member: Member, server: ServerParts | None) -> bool:
         """Whether this is an agent of this datacenter. The pool may have others, which are not in the catalog."""
@@ -346,7 +352,14 @@ class Reconcile(Service):
         """Write when an earlier change is done."""
         return write() if before is None else before.addCallback(lambda _: write())
 
-    def _write(self, requests: list[Write], reason: str = "it left the gossip pool") -> Deferred[None] | None:
+    def _write_absence(self, requests: list[Write], reason: str = _LEFT) -> Deferred[None] | None:
+        """Fail or deregister a node. If the leader's own gossip may be at fault, the round is repeated instead."""
+        if requests and not self._membership.gossip.is_trusted():
+            self._error = "no node is failed or deregistered until the leader gossips with a quorum of the voters"
+            return None
+        return self._write(requests, reason)
+
+    def _write(self, requests: list[Write], reason: str = _LEFT) -> Deferred[None] | None:
         """Carry out requests, one after the other. C{reason} is logged with a deregistration."""
         return Deferred.fromCoroutine(self._write_in_order(requests, reason)) if requests else None
 

@@ -117,6 +117,8 @@ class RaftStats(Record, frozen=True):
     @ivar leader_id: of its leader, if it has one. Consul and releases up to 0.4.0 do not send this.
     @ivar group_id: of its Raft group, and C{servers} the IDs in it. Consul and releases up to 0.5.0 send neither.
     @ivar is_frozen: it has stopped applying committed entries. They do not send this either.
+    @ivar missing_in_gossip: those of C{servers} that are suspect or not alive in its LAN pool. Consul and releases up
+        to 0.7.0 do not send this.
     """
 
     last_contact: str = ""
@@ -127,3 +129,4 @@ class RaftStats(Record, frozen=True):
     group_id: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
     servers: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     is_frozen: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
+    missing_in_gossip: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()

@@ -70,6 +70,7 @@ def check_servers(examination: Examination, servers: Sequence[ServerSummary]) ->
             yield _removed_server(server, "Server", len(voters_of(servers)) if outage is None else 0, severity)
     if all(server.name in replicas for server in removed):
         yield from _check_two_voters(examination, servers)
+    yield from _check_gossip(examination, servers)
     yield from _check_followers(examination, servers)
     yield from _check_read_replicas(examination)
 
@@ -170,8 +171,9 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
     closed = [port for port in local.closed if port.node == name]
     error = next((silent.error for silent in examination.silent if silent.node == name), "")
     title, start = f"Server {name} does not respond", f"Server {_describe(server)}"
-    command = ""
+    command, needs = "", [conditions.reachable(name), conditions.disk(name), conditions.cpu(name)]
     if not error:
+        needs.append(conditions.reachable(local.node))  # the asked agent may be the one without gossip
         command = f"txconsul operator raft remove-peer -address={server.address}"
         cause = f"{start} is in the Raft group, but not a member of the gossip pool."
         action = f"Start it. If it will not come back, the leader removes it, or you can: {command}"
@@ -201,7 +203,7 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
         nodes=(name,),
         links=() if server.status == FAILED else (NodeLink(source=local.node, target=name),),
         breaks=(conditions.reachable(name),),
-        needs=(conditions.reachable(name), conditions.disk(name), conditions.cpu(name)),
+        needs=tuple(needs),
     )
 
 
@@ -230,6 +232,25 @@ def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str
         breaks=(conditions.reachable(server.name),),
         needs=(conditions.reachable(server.name),),
     )
+
+
+def _check_gossip(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
+    """Report the servers that follow the leader, but have failed in gossip. Autopilot does not remove them."""
+    best = best_report(examination)
+    failed = {lost.node for lost in best.lost_servers if not lost.dismissed and not lost.removed_at}
+    for name in [server.name for server in servers if server.healthy and server.name in failed]:
+        yield Finding(
+            problem="failed-node",
+            title=f"Server {name} has failed in gossip",
+            cause=f"Server {name} runs and has a leader, but gossip fails between it and {best.node}.",
+            action="Allow TCP and UDP between the gossip ports (8301 by default), and compare the gossip keys.",
+            severity=WARNING,
+            area=SERVERS,
+            subject=name,
+            nodes=(name,),
+            breaks=(conditions.follows(name),),
+            needs=conditions.connected([name, best.node]),
+        )
 
 
 def _check_two_voters(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:

@@ -1,0 +1,82 @@
+"""
+Notices that the leader's gossip fails while Raft works, as with a closed port or a wrong key.
+
+Such a leader sees healthy members fail, and other agents cannot forward requests to it. It hands over only to a voter
+whose gossip has a quorum, so leadership stays where it is if gossip fails everywhere.
+"""
+
+from __future__ import annotations
+
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+
+from txconsul.consensus import Consensus
+from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot
+from txconsul.raft.autopilot import ChangeKind, ServerChange, ServerHealth, has_gossip_quorum
+
+#: Seconds without a quorum that make an outage. After a start or a partition, Raft may be a little ahead of gossip.
+OUTAGE_SECONDS = 5.0
+#: Seconds after an outage in which the other members can return, before their failures count.
+RECOVERY_SECONDS = 15.0
+#: Seconds between two attempts to hand over. Writes wait during each.
+HAND_OVER_SECONDS = 30.0
+
+
+class GossipQuorum:
+    """Follows whether the leader gossips with a quorum of the voters, during one leadership."""
+
+    _log = Logger("txconsul.leader")
+
+    def __init__(self, autopilot: Autopilot, consensus: Consensus, clock: IReactorTime) -> None:
+        self._autopilot = autopilot
+        self._consensus = consensus
+        self._now = clock.seconds
+        self._lacks_since: float | None = None
+        self._trusted_from = self._hands_over_from = self._now()
+        self._has_outage = False
+
+    def is_trusted(self) -> bool:
+        """Return whether the leader may believe its gossip that a member is gone."""
+        return self._now() >= self._trusted_from and self._has_quorum(self._consensus.id)
+
+    def check(self) -> None:
+        """Take note of a new assessment, and log the start and the end of an outage."""
+        now, had_outage = self._now(), self._has_outage
+        if self._has_quorum(self._consensus.id):
+            self._lacks_since = None
+        elif self._lacks_since is None:
+            self._lacks_since = now
+        self._has_outage = self._lacks_since is not None and now - self._lacks_since >= OUTAGE_SECONDS
+        if self._has_outage:
+            self._trusted_from = now + RECOVERY_SECONDS
+            if not had_outage:
+                self._log.warn(
+                    "This leader has a quorum in Raft, but not in gossip, so it fails and removes no node. Check the"
+                    " gossip key and the LAN gossip port of the servers"
+                )
+        elif had_outage:
+            self._log.info("This leader has a quorum in gossip again")
+
+    def take_hand_over(self) -> ServerChange | None:
+        """Return the leadership transfer that is due, if there is one, and postpone the next."""
+        if not self._has_outage or self._now() < self._hands_over_from:
+            return None
+        # Consul and older releases report no missing servers, so they come last. They never hand over again.
+        for server in sorted(self._reporting(), key=lambda server: not server.stats.missing_in_gossip):
+            stats, known = server.stats, server.known
+            is_current = stats.last_term == self._consensus.term and not stats.is_frozen
+            if is_current and not known.read_replica and self._has_quorum(server.id):
+                self._hands_over_from = self._now() + HAND_OVER_SECONDS
+                return ServerChange(ChangeKind.HAND_OVER, server.id, server.address, known.name)
+        return None
+
+    def _reporting(self) -> list[ServerHealth]:
+        """Return the voters that have responded in one of the last two health checks."""
+        health, since = self._autopilot.health, self._now() - 2 * CHECK_SECONDS
+        servers = () if health is None else health.servers.values()
+        return [server for server in servers if server.is_voter and server.reported_at > since]
+
+    def _has_quorum(self, id: str) -> bool:
+        missing = {server.id: server.stats.missing_in_gossip for server in self._reporting()}
+        missing[self._consensus.id] = self._autopilot.missing_in_gossip()
+        return has_gossip_quorum(self._consensus.configuration, id, missing)
