@@ -4,12 +4,19 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.serf.members import Member, MemberStates
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.rejoining import FOLLOW_REBUILT_SECONDS, FOLLOW_SECONDS, SILENCE_SECONDS, LookedAtPool, OwnCluster
+from txconsul.serf.rejoining import (
+    FOLLOW_REBUILT_SECONDS,
+    FOLLOW_SECONDS,
+    SILENCE_SECONDS,
+    LookedAtPool,
+    OwnCluster,
+    OwnFederation,
+)
 from txconsul.serf.server_members import GROUP_MARK
 
 
-def server(number, id, status=MemberStatus.ALIVE, name=""):
-    tags = {"role": "consul", "build": "1.21.4" + (GROUP_MARK + id if id else "")}
+def server(number, id, status=MemberStatus.ALIVE, name="", dc="dc1"):
+    tags = {"dc": dc, "role": "consul", "build": "1.21.4" + (GROUP_MARK + id if id else "")}
     return Member(name or f"{id}{number}", bytes([10, 0, 0, number]), 8301, tags, status, b"")
 
 
@@ -18,6 +25,7 @@ class RuleTestCase(SynchronousTestCase):
 
     def setUp(self):
         self.rule, self.now = OwnCluster("me"), 0.0
+        self.members = MemberStates("me", 1.0)
         for number in (1, 2):
             self.rule.member_changed(server(number, "blue"), self.now)
 
@@ -25,9 +33,19 @@ class RuleTestCase(SynchronousTestCase):
         for number in numbers:
             self.rule.member_changed(server(number, "blue", MemberStatus.FAILED), self.now)
 
-    def joins(self, *servers, is_former_member=False):
-        pool = LookedAtPool((bytes([10, 0, 0, 99]), 8301), servers, is_former_member)
-        return not self.rule.refusal(MemberStates("me", 1.0), pool, self.now)
+    def know(self, member):
+        self.members.mark_joined(member)
+        self.rule.member_changed(member, self.now)
+
+    def lose_at_address(self, *, has_left, dc="dc1"):
+        """Let a server come and go at the address that L{joins} looks at."""
+        self.know(server(99, "old", dc=dc))
+        self.rule.member_changed(self.members.mark_gone("old99", self.now, has_left=has_left), self.now)
+
+    def joins(self, *servers, stored=()):
+        address = server(99, "").address
+        pool = LookedAtPool(address, servers, dict.fromkeys(stored, address))
+        return not self.rule.refusal(self.members, pool, self.now)
 
     def wait_for(self, *servers):
         """Look at a pool each second. Return the seconds until it is joined; None if that takes five minutes."""
@@ -94,7 +112,13 @@ class ClientAgentTests(RuleTestCase):
         self.assertIsNone(self.wait_for())
 
     def test_formerMemberWithoutID(self):
-        self.assertTrue(self.joins(is_former_member=True))
+        self.lose_at_address(has_left=True)
+        self.lose(1, 2)
+        self.assertTrue(self.joins())
+
+    def test_leftMemberWhileOwnServerLives(self):
+        self.lose_at_address(has_left=True)
+        self.assertIsNone(self.wait_for(server(99, "")))
 
     def test_takesTheIDThatItFollows(self):
         self.lose(1, 2)
@@ -123,3 +147,50 @@ class ServerTests(RuleTestCase):
     def test_keepsItsID(self):
         self.rule.member_changed(server(9, "green"), self.now)
         self.assertEqual(self.rule.id, "blue")
+
+    def test_failedMemberWithoutID(self):
+        self.lose_at_address(has_left=False)
+        self.assertTrue(self.joins(server(99, "")))
+
+    def test_leftMemberWithoutID(self):
+        self.lose_at_address(has_left=True)
+        self.assertIsNone(self.wait_for(server(99, "")))
+
+    def test_storedMemberWithoutID(self):
+        self.assertTrue(self.joins(server(99, ""), stored=["old"]))
+
+    def test_unfinishedJoin(self):
+        """It takes in an empty server, but none with another ID."""
+        self.rule.has_unfinished_join = True
+        self.assertEqual([self.joins(server(99, id)) for id in ("", "green")], [True, False])
+
+
+class FederationTests(RuleTestCase):
+    """A server of dc1 has lost dc2. Its configuration names the datacenter C{primary}."""
+
+    def setUp(self):
+        super().setUp()
+        self.rule = OwnFederation("dc1", ["primary"])
+        self.know(server(1, "blue", name="me"))
+        self.lose_at_address(has_left=False, dc="dc2")
+
+    def test_names(self):
+        for dc, expected in {"dc2": True, "primary": True, "stored": True, "staging": False, "dc1": False}.items():
+            for id in ("", "green"):
+                self.assertEqual(self.joins(server(99, id, dc=dc), stored=["a.b.stored"]), expected, (dc, id))
+
+    def test_looksWithoutID(self):
+        self.assertTrue(self.rule.looks_first(MemberStates("me", 1.0)))
+
+    def test_ownCluster(self):
+        self.assertTrue(self.joins(server(99, "blue")))
+
+    def test_ownServerWithoutID(self):
+        self.assertTrue(self.joins(server(99, "", name="peer.dc1"), stored=["peer.dc1"]))
+
+    def test_strangerFederatedWithKnownName(self):
+        self.assertFalse(self.joins(server(99, "green", dc="staging"), server(9, "red", dc="dc2")))
+
+    def test_nameOfLivingDatacenter(self):
+        self.know(server(5, "old", dc="dc2"))
+        self.assertFalse(self.joins(server(99, "green", dc="dc2")))

@@ -200,7 +200,7 @@ class GossipPool(Service):
             allows=self._protocol.allows,
             sent=lambda size: self.on_measured("serf.msgs.sent", size),
             rejoining=self._rejoining,
-            stored_addresses=lambda: self.missing_members().values(),
+            stored_addresses=self.missing_members,
         )
         node.swim.uses_udp = self._protocol.queues is None and self._protocol.by_name is None
         outputs: Mapping[type, Callable[[Any], object]] = {

@@ -87,7 +87,7 @@ class SerfNode:
         base: Base | None = None,
         sent: Callable[[int], object] = lambda size: None,
         rejoining: RejoinRule | None = None,
-        stored_addresses: Callable[[], Iterable[Address]] = tuple,
+        stored_addresses: Callable[[], Mapping[str, Address]] = dict,
     ) -> None:
         """
         @param keyring: the pool's keys, which queries may change.
@@ -97,7 +97,7 @@ class SerfNode:
         @param base: a pool of which this node is already a member, for simulations.
         @param sent: called with the size of each of Serf's broadcasts, each time that it is sent.
         @param rejoining: decides about the joins that nobody has asked for; by default a plain L{RejoinRule}.
-        @param stored_addresses: returns those of members that only an earlier run has known.
+        @param stored_addresses: returns those of members that only an earlier run has known, by name.
         @raise TagsTooLong: the tags do not fit.
         """
         self.swim: SwimNode
@@ -411,8 +411,8 @@ class SerfNode:
 
     def rejoin_refusal(self, address: Address, servers: list[Member], now: float) -> str:
         """Return why not to join the pool at an address, which has these living servers; empty to join it."""
-        is_known = any(member.address == address for member in self.members) or address in self._stored_addresses()
-        if refusal := self._rejoining.refusal(self.members, LookedAtPool(address, servers, is_known), now):
+        pool = LookedAtPool(address, servers, self._stored_addresses())
+        if refusal := self._rejoining.refusal(self.members, pool, now):
             self._emit(RejoinRefused())
         return refusal
 

@@ -7,7 +7,7 @@ which is the ID of their cluster. This is a pure core, and nothing of it is stor
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from txconsul.serf.members import SERVER_ROLE, Member, MemberStates
@@ -23,18 +23,20 @@ FOLLOW_REBUILT_SECONDS = 1.0
 #: After so many seconds without a response of the other cluster, the wait begins anew: the network may have failed.
 SILENCE_SECONDS = 10.0
 
+_NO_SERVER = "the address leads to an unknown agent that has no server"
+
 
 class LookedAtPool(NamedTuple):
     """
     What a node has seen at an address.
 
     @ivar servers: the living servers of that pool.
-    @ivar is_former_member: whether the node has known a member at this address.
+    @ivar stored: the addresses of the members in the node's snapshot that only an earlier run has known, by name.
     """
 
     address: Address
     servers: Sequence[Member]
-    is_former_member: bool
+    stored: Mapping[str, Address]
 
 
 class OtherCluster(NamedTuple):
@@ -57,7 +59,7 @@ class RejoinRule:
     """
     Refuses a pool only while its servers and the living servers of this pool have different IDs.
 
-    That is enough for the WAN pool, and where keys keep other clusters away.
+    That is enough where keys keep other clusters away.
     """
 
     def member_changed(self, member: Member, now: float) -> None:
@@ -79,15 +81,46 @@ class RejoinRule:
         return ""
 
 
+class OwnFederation(RejoinRule):
+    """
+    The rule for the WAN pool: an address must also lead to a datacenter whose name the server knows.
+
+    So a rebuilt datacenter returns with its new ID, and an unrelated one at its address stays out.
+    """
+
+    def __init__(self, datacenter: str, configured: Iterable[str]) -> None:
+        """Begin with the server's own datacenter, and those that its configuration names."""
+        self._datacenter = datacenter
+        self._names = {*configured}
+
+    def member_changed(self, member: Member, now: float) -> None:
+        """Remember the member's datacenter, also for the time after gossip has forgotten its servers."""
+        self._names.add(member.tags.get("dc", ""))
+
+    def looks_first(self, members: MemberStates) -> bool:
+        return True
+
+    def refusal(self, members: MemberStates, pool: LookedAtPool, now: float) -> str:
+        # Unrelated clusters often share a name such as dc1. So the server's own name proves nothing, nor do those of
+        # the datacenters with which the responding server is federated. Behind NAT, it is unknown which one responds.
+        names = {*self._names, *(name.rpartition(".")[2] for name in pool.stored)} - {self._datacenter, ""}
+        responding = [one for one in pool.servers if one.address == pool.address] or pool.servers
+        if any(one.tags.get("dc") in names for one in responding) or _has_known_server(members, pool):
+            return super().refusal(members, pool, now)
+        return _leads_to(responding[0]) if responding else _NO_SERVER
+
+
 class OwnCluster(RejoinRule):
     """
     The rule for the LAN pool of an open cluster: an agent remembers its cluster's ID, also while it has no server.
 
     It joins that ID at once. A server with Raft data never joins another one. Any other agent follows another cluster
-    only while none of its servers lives, and after a wait.
+    only while none of its servers lives, and after a wait. An address without an ID may have an empty server of any
+    cluster, so it is joined only where Consul would join it.
 
     @ivar id: that of the agent's cluster; empty until a server has announced one.
     @ivar has_met: whether the pool has had another server with this ID.
+    @ivar has_unfinished_join: whether the agent has a C{retry_join} that has not yet succeeded in this run.
     """
 
     def __init__(self, name: str) -> None:
@@ -97,7 +130,7 @@ class OwnCluster(RejoinRule):
         @param name: of this agent.
         """
         self.id = ""
-        self.has_met = False
+        self.has_met = self.has_unfinished_join = False
         self._name = name
         self._has_raft_data = False
         #: The other servers that are alive, by name.
@@ -144,16 +177,25 @@ class OwnCluster(RejoinRule):
                 self._others.clear()
             return ""
         is_at_former_address = any(server.address in self._lost_at for server in pool.servers)
-        if not ids and (pool.is_former_member or is_at_former_address):
+        if not ids and self._joins_without_id(members, pool, is_at_former_address):
             return ""
         if not pool.servers:
-            return "the address leads to an unknown agent that has no server"
+            return _NO_SERVER
         refusal = _leads_to(pool.servers[0])
         if self._living and not self._has_raft_data:
             return "" if _have_common_machine(self._living.values(), pool.servers) else refusal
         wait = None if self._has_raft_data else FOLLOW_REBUILT_SECONDS if is_at_former_address else FOLLOW_SECONDS
         since = self._note_response(ids[0] if ids else "", pool, wait, now)
         return "" if wait is not None and now - since >= wait else refusal
+
+    def _joins_without_id(self, members: MemberStates, pool: LookedAtPool, is_at_former_address: bool) -> bool:
+        """Return whether to join a pool that shows no ID at once."""
+        if pool.address in pool.stored.values():
+            return True
+        statuses = {member.status for member in members if member.address == pool.address}
+        if not (self._has_raft_data or self._living):  # its servers may have left, to be rebuilt
+            return bool(statuses) or is_at_former_address
+        return self.has_unfinished_join or not statuses.isdisjoint((MemberStatus.ALIVE, MemberStatus.FAILED))
 
     def _note_response(self, id: str, pool: LookedAtPool, wait: float | None, now: float) -> float:
         """Remember that another cluster has responded, and return since when it does."""
@@ -174,6 +216,13 @@ def _still_responds(other: OtherCluster, now: float) -> bool:
 def _have_common_machine(own: Collection[Member], theirs: Collection[Member]) -> bool:
     """Return whether a name and address is in both pools. The tags of that machine may be outdated in one of them."""
     return not {(one.name, one.address) for one in own}.isdisjoint((one.name, one.address) for one in theirs)
+
+
+def _has_known_server(members: MemberStates, pool: LookedAtPool) -> bool:
+    """Return whether a server of a pool has the ID of a living member, or the name and address of any known one."""
+    ids = {*filter(None, map(group_of, members.servers()))}
+    addresses = {**pool.stored, **{one.name: one.address for one in members.servers()}}
+    return any(group_of(one) in ids or addresses.get(one.name) == one.address for one in pool.servers)
 
 
 def _leads_to(server: Member) -> str:

@@ -95,8 +95,8 @@ class ReturnTests(SynchronousTestCase):
     @slow
     def test_others(self) -> None:
         """
-        Servers that were not voters yet find the returned ones again. Until then, there are two pools: who has left is
-        not joined by its former members, and the returned servers only know each other.
+        They find the servers that were not voters yet. Their C{retry_join} must name these too, as in Consul: who has
+        left is not joined by its former members.
         """
         cluster = MemoryCluster(3).start()
         voters = cluster.servers
@@ -108,6 +108,7 @@ class ReturnTests(SynchronousTestCase):
             one.request("PUT", "/v1/agent/leave")
         cluster.until(lambda: not any(one.is_up for one in voters), 30)
         for one in voters:
+            one.configuration["retry_join"] = [other.name for other in cluster.servers if other is not one]
             one.start()
         cluster.until(lambda: all(one.ask("GET", "/v1/kv/a").status == 404 for one in cluster.servers), 120)
 

@@ -1,13 +1,24 @@
 """An agent stays with its cluster when its addresses lead to another one."""
 
 from tests import slow
+from tests.agent.cluster.forming import FormingTestCase
+from tests.agent.cluster.gossip_files import keep_gossip_files
 from tests.agent.cluster.secured import LoggingTestCase
 from txconsul.serf.rejoining import FOLLOW_SECONDS
 from txconsul.testing import MemoryCluster
 
+NEW_ID = "00000000-0000-4000-8000-000000000001"
+
 
 def alive(agent):
     return sorted(one["Name"] for one in agent.ask("GET", "/v1/agent/members").json() if one["Status"] == 1)
+
+
+def finding(agent, problem):
+    (found,) = [
+        one for one in agent.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"] if one["Problem"] == problem
+    ]
+    return found
 
 
 def problems(agent):
@@ -25,6 +36,7 @@ class NameLeadsElsewhereTests(LoggingTestCase):
         for server in cluster.servers:
             server.configuration |= {"bootstrap_expect": 1, "retry_join": []}
         self.client.configuration |= {"retry_join": ["consul.example"], **settings}
+        keep_gossip_files(self, self.client)
         addresses = [self.old.address]
         self.patch(cluster.wire, "addresses_of", lambda name: addresses)
         for agent in cluster.agents.values():
@@ -55,6 +67,30 @@ class NameLeadsElsewhereTests(LoggingTestCase):
         self.move_name()
         self.lose_server()
         self.assertIn("other-cluster", problems(self.client))
+
+    def follow_before_return(self):
+        """Let the former server return after the agent has followed the other cluster. Return the doctor's advice."""
+        self.move_name()
+        self.lose_server()
+        self.cluster.advance(FOLLOW_SECONDS + 5)
+        self.old.start()
+        self.cluster.advance(15)
+        return finding(self.client, "separate-clusters")["Action"]
+
+    def test_adviceToMoveBack(self):
+        self.assertIn("The servers need no change. To move this agent back", self.follow_before_return())
+        self.client.ask("PUT", "/v1/agent/leave")
+        self.cluster.until(lambda: not self.client.is_up)
+        self.client.configuration["retry_join"] = [self.old.address]
+        self.client.start()
+        self.cluster.advance(40)
+        self.assertEqual((alive(self.client), problems(self.client)), (["client1", "server1"], []))
+
+    def test_adviceToStay(self):
+        self.assertIn("force-leave -prune", self.follow_before_return())
+        self.client.ask("PUT", "/v1/agent/force-leave/server1?prune")
+        self.cluster.advance(10)
+        self.assertEqual((alive(self.client), problems(self.client)), (["client1", "server2"], []))
 
     def test_ownServerReturns(self):
         self.move_name()
@@ -107,3 +143,111 @@ class RenamedServerTests(LoggingTestCase):
         leader.ask("PUT", "/v1/kv/a", "new")
         cluster.advance(15)
         self.assertEqual((server.ask("GET", "/v1/kv/a?raw&stale").text, problems(leader)), ("new", []))
+
+
+def start_anew(server, **settings):
+    """Start an empty server of another name at the address of a stopped one. It joins nobody."""
+    server.rebuild(NEW_ID)
+    server.configuration |= {"node_name": "new", "retry_join": [], "retry_join_wan": [], **settings}
+    server.start()
+
+
+@slow
+class EmptyServerTests(FormingTestCase):
+    """An address leads to a server that shows no ID yet."""
+
+    def lose_first(self, size):
+        """Form a cluster whose C{retry_join} names the first server, and let that leave."""
+        keys = {"bootstrap_expect": size, "retry_join": ["server1"], "retry_interval": "1s"}
+        first, *others = self.make(*[keys] * size)
+        self.cluster.advance(20)
+        first.ask("PUT", "/v1/agent/leave")
+        self.cluster.until(lambda: not first.is_up and self.cluster.leader())
+        return first, *others
+
+    def test_loneLeaderDoesNotSearch(self):
+        first, _ = self.lose_first(2)
+        self.cluster.advance(5)
+        self.events.clear()
+        start_anew(first)
+        self.cluster.advance(40)
+        self.assertEqual((alive(first), self.lines("joining")), (["new"], []))
+
+    def test_eachMomentOfAStart(self):
+        """A server that searches does not take the founder of another cluster, before or after that has its ID."""
+        first, second, _ = self.lose_first(3)
+        second.kill()
+        self.cluster.advance(20)
+        first.disk.sync_seconds = lambda: 0.3
+        for _ in range(10):
+            start_anew(first, bootstrap_expect=1)
+            self.cluster.advance(10.1)
+            self.assertEqual(alive(first), ["new"])
+            first.kill()
+
+    def test_restartShowsItsID(self):
+        """A server with Raft data never looks like an empty one, at any moment of its start."""
+        (server,) = self.make({"bootstrap": True})
+        self.cluster.advance(5)
+        server.kill()
+        server.disk.sync_seconds = lambda: 0.3
+        server.start()
+        self.cluster.until(lambda: server.agent.pools.lan.node)
+        self.assertTrue(server.agent.pools.own_cluster.id)
+
+    def test_unfinishedRetryJoin(self):
+        """It goes on at a leader that has met its cluster."""
+        late, leader, _ = self.make({}, {"bootstrap": True}, {"retry_join": ["server2"], "retry_interval": "1s"})
+        late.kill()
+        self.cluster.advance(20)
+        leader.kill()
+        leader.configuration |= {"retry_join": [late.address], "retry_interval": "2s"}
+        leader.start()
+        self.cluster.advance(30)
+        late.start()
+        self.cluster.advance(5)
+        self.assertEqual(alive(late), ["server1", "server2", "server3"])
+
+
+@slow
+class DatacenterNameTests(LoggingTestCase):
+    """The server of dc1 has joined that of dc2 by C{retry_join_wan}."""
+
+    def setUp(self):
+        super().setUp()
+        self.cluster = cluster = MemoryCluster(1, 1, datacenters=("dc1", "dc2"))
+        self.addCleanup(cluster.stop)
+        self.home, self.other = cluster.servers
+        self.home.configuration |= {"retry_join_wan": [self.other.address], "retry_interval_wan": "2s"}
+        cluster.start()
+        cluster.advance(10)
+        cluster["dc2-client1"].kill()
+
+    def datacenters_after_replacement(self, **settings):
+        self.other.kill()
+        self.cluster.advance(120)
+        start_anew(self.other, **settings)
+        self.cluster.advance(20)
+        return sorted(self.other.ask("GET", "/v1/catalog/datacenters").json())
+
+    def start_second_dc2(self):
+        second = self.cluster.add(datacenter="dc2")
+        start_anew(second, bootstrap_expect=1, retry_join_wan=[self.home.address])
+        self.cluster.advance(8)
+        return second
+
+    def test_rebuilt(self):
+        self.assertEqual(self.datacenters_after_replacement(), ["dc1", "dc2"])
+
+    def test_stranger(self):
+        self.assertEqual(self.datacenters_after_replacement(datacenter="staging"), ["staging"])
+
+    def test_doctorNamesBothClusters(self):
+        for agent in (self.start_second_dc2(), self.home, self.cluster["client1"]):
+            self.assertIn("dc2-server1; new", finding(agent, "shared-datacenter-name")["Cause"])
+
+    def test_rebuiltBeforeGossipNoticed(self):
+        self.other.kill()
+        self.start_second_dc2()
+        self.assertNotIn("shared-datacenter-name", problems(self.home))
+        self.assertEqual([one["Status"] for one in self.home.ask("GET", "/v1/agent/members?wan=1").json()], [1, 1, 1])

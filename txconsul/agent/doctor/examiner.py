@@ -264,6 +264,7 @@ class Examiner:
             ignoring_agents={} if isinstance(found, str) else found,
             ignoring_error=found if isinstance(found, str) else "",
             servers=tuple([known_server(server) for server in servers]),
+            alive_servers=tuple([server.name for server in servers if server.status is MemberStatus.ALIVE]),
             primary=self._reporter.primary,
         )
         diagnosis = diagnose(examination, self._datacenter)

@@ -1,10 +1,11 @@
-"""Asks the other datacenters whether they replicate."""
+"""Asks the other datacenters whether they replicate, and whether each is a single cluster."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 
-from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.defer import Deferred, DeferredList, gatherResults
 from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.waiting import error_message, within
@@ -12,6 +13,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server, call_method
 from txconsul.endpoints.acl.queries import replication_status
+from txconsul.endpoints.operator import status
 from txconsul.endpoints.operator.cluster import replication_state
 from txconsul.endpoints.operator.doctor.datacenters import replication_of_acls
 from txconsul.errors import TxconsulError
@@ -24,10 +26,11 @@ from txconsul.records.operator.datacenter_links import (
     DatacenterLink,
     ReplicationState,
 )
-from txconsul.records.operator.doctor import PrimaryChoice
+from txconsul.records.operator.doctor import NamedCluster, PrimaryChoice
 from txconsul.records.query import Context
+from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.serf.server_members import ServerParts, group_of, server_of
 from txconsul.state.secure import secure_state
 
 #: Seconds for a response, and for which all requests share it.
@@ -43,7 +46,9 @@ class OtherDatacenters:
     they work even if no ACL tokens were replicated.
     """
 
-    def __init__(self, pools: Pools, context: DoorContext, primaries: Callable[[], Sequence[PrimaryChoice]]) -> None:
+    def __init__(
+        self, pools: Pools, context: DoorContext, forwarder: Forwarder, primaries: Callable[[], Sequence[PrimaryChoice]]
+    ) -> None:
         """
         Prepare to ask the other datacenters. Concurrent requests will share one round of calls.
 
@@ -51,6 +56,7 @@ class OtherDatacenters:
         """
         self._pools = pools
         self._context = context
+        self._forwarder = forwarder
         self._primaries = primaries
         self._rounds: SharedResults[list[DatacenterLink]] = SharedResults(
             context.clock, lambda _: SHARED_SECONDS, 2 * ASK_SECONDS
@@ -65,6 +71,24 @@ class OtherDatacenters:
         replication works. Its fields for probe results are left empty.
         """
         return self._rounds.get(None, self._ask_all)
+
+    async def same_named(self) -> tuple[NamedCluster, ...]:
+        """
+        Return the clusters in the WAN pool that share their datacenter's name with another one.
+
+        Their servers must confirm their IDs: after a datacenter was rebuilt, gossip shows its former ones for a while.
+        """
+        wan = self._pools.wan
+        members = () if wan is None or wan.node is None else wan.node.members.servers()
+        announced = _with_shared_name([(server, group_of(one)) for one in members if (server := server_of(one))])
+        calls = [self._forwarder.ask(server, status.raft_stats.name, DCSpecificRequest()) for server, _ in announced]
+        limited = [within(ASK_SECONDS, self._context.clock, call) for call in calls]
+        replies = zip(announced, await DeferredList(limited, consumeErrors=True), strict=True)
+        confirmed = [(server, id) for (server, id), (ok, stats) in replies if ok and stats.group_id.startswith(id)]
+        clusters: dict[tuple[str, str], list[str]] = {}
+        for server, id in _with_shared_name(confirmed):
+            clusters.setdefault((server.datacenter, id), []).append(server.short_name)
+        return tuple([NamedCluster(datacenter=dc, servers=tuple(sorted(names))) for (dc, _), names in clusters.items()])
 
     def _ask_all(self) -> Deferred[list[DatacenterLink]]:
         wan = self._pools.wan
@@ -113,3 +137,9 @@ class OtherDatacenters:
         if all(server.release >= _REPORTING_RELEASE for server in alive):
             return await call_method(ask, replication_state, request, _ANONYMOUS)
         return replication_of_acls(await call_method(ask, replication_status, request, _ANONYMOUS))
+
+
+def _with_shared_name(servers: Sequence[tuple[ServerParts, str]]) -> list[tuple[ServerParts, str]]:
+    """Return those pairs of a server and its group's ID whose datacenter has several IDs."""
+    counts = Counter(datacenter for datacenter, _ in {(server.datacenter, id) for server, id in servers if id})
+    return [(server, id) for server, id in servers if id and counts[server.datacenter] > 1]

@@ -201,6 +201,7 @@ class Reporter:
         clients, missed = self.clients, self._missed_servers()
         summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
         probing, asking = self.outcomes.run(), self._datacenters.links()
+        comparing = Deferred.fromCoroutine(self._datacenters.same_named())
         closed = await self.ports.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE],
             "" if self._server is None else self._server.consensus.leader_address,
@@ -212,7 +213,7 @@ class Reporter:
         of_intentions = await self._warnings_of_intentions()
         await pinging
         await measuring_links
-        datacenters = await asking
+        datacenters, same_named = await asking, await comparing
         outcomes = await probing
         entrances = await entering
         await self._load.wait_for_shortage(cpu_deadline)
@@ -228,6 +229,7 @@ class Reporter:
             certificates=tuple(self.certificates()),
             closed=tuple(closed),
             links=self.links.results(),
+            same_named=same_named,
             outside_wan=self.links.outside_wan(),
             datacenters=tuple(datacenters),
             probes=outcomes,

@@ -65,9 +65,10 @@ class RetryJoin(Service):
     Joins a pool, with retries. It joins again if it has lost the servers.
 
     @ivar joined: whether an agent has responded at least once. From then on, the number of retries is not limited.
+    @ivar was_complete: whether nothing was missing after that, at least once. Each later join is a repeat.
     """
 
-    joined = False
+    joined = was_complete = False
     _log = Logger("txconsul.agent.joining")
 
     def __init__(
@@ -102,7 +103,6 @@ class RetryJoin(Service):
         self._missing = missing
         self._is_found = is_found
         self._is_searching = False
-        self._was_complete = False
         self._joining: Deferred[None] | None = None
         self._pause: IDelayedCall | None = None
         self._job = Job("retry_join", clock.seconds, settings.pool)
@@ -128,7 +128,7 @@ class RetryJoin(Service):
         if not (self._is_searching and self._is_found()):
             return
         if self.joined:
-            self._log.info("The {pool} pool has the missing servers now", pool=self._settings.pool)
+            self._log.info("The {pool} pool misses no servers now", pool=self._settings.pool)
             self._succeeded()
         else:
             self._job.idle()
@@ -139,7 +139,7 @@ class RetryJoin(Service):
             self._pause.reset(0)
 
     def _succeeded(self) -> None:
-        self._is_searching, self._was_complete = False, True
+        self._is_searching, self.was_complete = False, True
         self._job.succeeded()
 
     def _joining_failed(self, reason: Failure) -> None:
@@ -202,7 +202,7 @@ class RetryJoin(Service):
 
     def _report_missing(self, missing: str, pause: float) -> None:
         """Report a join that has not found all servers. The doctor has another finding for those that were lost."""
-        if self._was_complete:
+        if self.was_complete:
             self._job.idle()
         else:
             self._job.failed(f"the agents that responded know no {missing}", lasting=True)

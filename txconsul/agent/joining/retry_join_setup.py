@@ -47,6 +47,7 @@ def configured_joins(
     start: Start,
     *,
     has_leader: Callable[[], bool],
+    leads: Callable[[], bool],
     has_cluster: Callable[[], bool],
     warnings: AgentWarnings,
     exhausted: Callable[[Failure], object],
@@ -59,6 +60,7 @@ def configured_joins(
 
     @param start: starts programs; see L{Discovery}.
     @param has_leader: whether this agent knows a leader, or cannot know.
+    @param leads: whether this is the leader. It repeats no C{retry_join}, but continues an unfinished one.
     @param has_cluster: whether this is a server of an open cluster that has had a leader; see L{ServerSearch}.
     @param exhausted: called when a pool could not be joined after the maximum number of attempts; see L{RetryJoin}.
     @param more_sources: for the L{ServerSearch}, in addition to C{retry_join}.
@@ -73,13 +75,20 @@ def configured_joins(
     )
 
     def is_lost() -> bool:
-        return pools.is_lost() or not has_leader()
+        return not leads() and (pools.is_lost() or not has_leader())
 
     def is_found() -> bool:
+        if leads() and lan_join.joined:
+            return True
         others = (server for server in pools.lan.core.members.servers() if server.name != configuration.node_name)
         return any(server.status is MemberStatus.ALIVE for server in others) and not is_lost()
 
     has_tried = False
+    pools.own_cluster.has_unfinished_join = bool(configuration.retry_join)
+
+    def finish_join(count: int) -> int:
+        pools.own_cluster.has_unfinished_join = False
+        return count
 
     def join_lan(addresses: list[str]) -> Deferred[int]:
         """
@@ -94,7 +103,7 @@ def configured_joins(
             alive = (member for member in pools.lan.core.members if member.status is MemberStatus.ALIVE)
             known = [join_address(host_of(one.addr), one.port) for one in alive if server_of(one) is not None]
             addresses = list(dict.fromkeys([*known, *addresses]))
-        return pools.join(addresses, is_automatic=is_repeat and bool(pools.own_cluster.id))
+        return pools.join(addresses, is_automatic=is_repeat and bool(pools.own_cluster.id)).addCallback(finish_join)
 
     def joins_again() -> bool:
         return is_lost() and (bool(pools.own_cluster.id) or not has_cluster())
@@ -108,7 +117,14 @@ def configured_joins(
         *more_sources,
     ]
     search = ServerSearch(
-        pools, sources, lambda: contact.is_lost or not has_leader(), has_cluster, warnings, rng, lan_join.retry_now
+        pools,
+        sources,
+        lambda: contact.is_lost or not has_leader(),
+        leads,
+        has_cluster,
+        warnings,
+        rng,
+        lan_join.retry_now,
     )
     search.setServiceParent(joins)
     if configuration.server:
@@ -118,11 +134,11 @@ def configured_joins(
             interval=configuration.retry_interval_wan,
             retries_max=max(configuration.retry_max_wan, 0),
         )
-        join, missing = partial(pools.join, wan=True), partial(_missing_in_wan, pools.wan, configuration)
-        wan_join = RetryJoin(
+        missing = partial(_missing_in_wan, pools.wan, configuration)
+        wan_join: RetryJoin = RetryJoin(
             settings,
             find,
-            join,
+            lambda addresses: pools.join(addresses, wan=True, is_automatic=wan_join.was_complete),
             lambda: bool(missing()),
             clock,
             exhausted,

@@ -70,6 +70,7 @@ class ServerSearch(Service):
         pools: Pools,
         sources: Sequence[AddressSource],
         has_no_leader: Callable[[], bool],
+        leads: Callable[[], bool],
         has_cluster: Callable[[], bool],
         warnings: AgentWarnings,
         rng: Random,
@@ -78,6 +79,7 @@ class ServerSearch(Service):
         """
         @param sources: the configured addresses. They are used while the pool has no server.
         @param has_no_leader: whether to try the stored addresses although the pool has a server.
+        @param leads: whether this is the leader, which does not search even if it is alone.
         @param has_cluster: whether this is a server that has had a leader. It uses the configured addresses only while
             it has no leader. If its cluster has no ID, it tries only those at which it knows a server.
         @param joined: called when a configured address was joined.
@@ -85,6 +87,7 @@ class ServerSearch(Service):
         self._pools = pools
         self._sources = sources
         self._has_no_leader = has_no_leader
+        self._leads = leads
         self._has_cluster = has_cluster
         self._warnings = warnings
         self._rng = rng
@@ -130,7 +133,7 @@ class ServerSearch(Service):
 
     def _update_warning(self) -> None:
         others = self._other_clusters()
-        if others and (self._pools.is_lost() or self._has_no_leader()):
+        if others and not self._leads() and (self._pools.is_lost() or self._has_no_leader()):
             if OTHER_CLUSTER not in self._warnings.codes:
                 self._warnings.add(OTHER_CLUSTER, _describe_wait(others[0]))
         else:
@@ -155,6 +158,8 @@ class ServerSearch(Service):
         has_left = self._has_cluster() and any(one.status is MemberStatus.LEFT for one in lan.core.members.servers())
         if is_lost or failed or has_left:  # the leader may be lost only after its event
             self._schedule()
+        if is_lost and self._leads():
+            return
         if is_lost and not self._was_lost:
             _log.info("Searching for servers every few seconds")
         self._was_lost = is_lost

@@ -343,6 +343,7 @@ class Agent(ReportingMultiService):
                 has_leader=lambda: (
                     not configuration.server or self.pools.waits_as_replica or self.server.context.status.leader_known
                 ),
+                leads=lambda: configuration.server and self.server.consensus.is_leader,
                 # The keys of a secured cluster keep other clusters away.
                 has_cluster=lambda: configuration.server and not configuration.is_secured and self.server.ready.called,
                 warnings=self._basic.warnings,

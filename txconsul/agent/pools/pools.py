@@ -52,7 +52,7 @@ from txconsul.serf.keyring_tag import RING_TAG, ring_digest
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event
-from txconsul.serf.rejoining import OwnCluster, RejoinRule
+from txconsul.serf.rejoining import OwnCluster, OwnFederation, RejoinRule
 from txconsul.serf.server_members import GROUP_MARK, server_of
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import Inline, Worker
@@ -185,6 +185,7 @@ class Pools(ReportingMultiService):
             and configuration.serf_wan_bind is not None
             and configuration.serf_wan_advertise is not None
         ):
+            sources = [block["source_datacenter"].lower() for block in configuration.kv_replication]
             self.wan = self._pool(
                 wan_network or network,
                 wan_name_of(configuration.node_name, configuration.datacenter),
@@ -197,7 +198,7 @@ class Pools(ReportingMultiService):
                 ),
                 tags=server_tags(configuration, node_id, build, wan=True),
                 refuse=self.wan_rules.refuse,
-                rejoining=RejoinRule(),
+                rejoining=OwnFederation(configuration.datacenter, [configuration.primary_datacenter, *sources]),
                 allowed=configuration.serf_wan_allowed_cidrs,
                 compress=True,  # bandwidth between datacenters is expensive, and there are few members
             )

@@ -149,6 +149,13 @@ class PrimaryChoice(Record, frozen=True):
     has_acls: bool = False
 
 
+class NamedCluster(Record, frozen=True):
+    """One of several clusters that have the same datacenter's name, with the names of its servers."""
+
+    datacenter: str = ""
+    servers: tuple[str, ...] = ()
+
+
 class FlappingCheck(Record, frozen=True):
     """A check whose status changes again and again. @ivar service: its name; empty for a check of the node."""
 
@@ -216,6 +223,7 @@ class AgentReport(Record, frozen=True):
     @ivar shortage, limits: only while it lacks CPU time.
     @ivar links: those that it has measured.
     @ivar outside_wan: the living servers of its datacenter that this server does not see alive in the WAN pool.
+    @ivar same_named: the clusters in the WAN pool that share their datacenter's name with another one.
     """
 
     node: str = ""
@@ -271,6 +279,7 @@ class AgentReport(Record, frozen=True):
     entrances: Annotated[tuple[EntranceFailure, ...], OMIT_JSON, OMIT_WIRE] = ()
     broken_objects: Annotated[BrokenObjects | None, OMIT_JSON, OMIT_WIRE] = None
     links: Annotated[tuple[LinkMeasurement, ...], OMIT_JSON, OMIT_WIRE] = ()
+    same_named: Annotated[tuple[NamedCluster, ...], HIDE_JSON, OMIT_WIRE] = ()
     outside_wan: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()
     shortage: Annotated[CPUShortage | None, OMIT_JSON, OMIT_WIRE] = None
     limits: Annotated[ProcessLimits | None, OMIT_JSON, OMIT_WIRE] = None
@@ -301,6 +310,7 @@ class Examination(Record, frozen=True):
     @ivar ignoring_agents: the names of the agents whose proxies lack a setting such as L{RATE_LIMITS}, by these.
     @ivar ignoring_error: why those are not known.
     @ivar servers: those that have not left.
+    @ivar alive_servers: the names of those that are alive in the gossip pool of the agent that was asked.
     @ivar primary: the primary datacenter of the agent that was asked.
     """
 
@@ -312,6 +322,7 @@ class Examination(Record, frozen=True):
     ignoring_agents: Annotated[Mapping[str, tuple[str, ...]], OMIT_JSON] = {}
     ignoring_error: Annotated[str, OMIT_JSON] = ""
     servers: tuple[KnownServer, ...] = ()
+    alive_servers: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()
     primary: Annotated[str, OMIT_JSON] = ""
 
 

@@ -249,7 +249,9 @@ class ServingParts:
             ),
             outcomes=self._probes,
             entrances=EntranceProbes(basic.configuration, context, basic.tokens, lambda: listeners.dns).failures,
-            datacenters=OtherDatacenters(cluster.pools, context, cluster.primaries.all_choices),
+            datacenters=OtherDatacenters(
+                cluster.pools, context, cluster.routing.forwarder, cluster.primaries.all_choices
+            ),
             tls=cluster.tls,
             listener_certificates=listeners.configured_certificates,
             refused=self._local.catalog.anti_entropy.refused,

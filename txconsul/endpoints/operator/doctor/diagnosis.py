@@ -43,6 +43,7 @@ from txconsul.endpoints.operator.doctor.network import check_datacenters, check_
 from txconsul.endpoints.operator.doctor.primaries import check_primaries
 from txconsul.endpoints.operator.doctor.probes import check_probes, commits_nothing, summarize_probes, verdict
 from txconsul.endpoints.operator.doctor.restored_objects import check_restored_objects
+from txconsul.endpoints.operator.doctor.separate_clusters import check_datacenter_names
 from txconsul.endpoints.operator.doctor.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.doctor.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.endpoints.operator.doctor.warnings import check_warnings, warning_finding
@@ -88,6 +89,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_measurements(examination),
         *check_servers(examination, servers),
         *check_zones(examination, servers),
+        *check_datacenter_names(examination, datacenter),
         *check_wan_pool(examination),
         *check_isolation(examination),
         *check_datacenters(examination),
