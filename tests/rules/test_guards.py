@@ -34,6 +34,8 @@ NO_RESULT = re.compile(r"(?:\w+\[)?(?:None|object)\]?(?: \| None)?")
 
 #: What may stay optional, and why.
 OPTIONAL = {
+    "ACLContext.awaits_role": "it chooses whether a request waits at the start of a server",
+    "ACLContext.keeps_own_tokens": "without it, these tokens are refused",
     "ACLObject.check_delete": "it declares a kind of object, and most kinds have no built-in ones",
     "ACLObject.without_secrets": "it declares a kind of object, and most kinds have no secrets",
     "AgentContext.check_promotion": "without it, the request is refused",

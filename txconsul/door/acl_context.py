@@ -131,6 +131,8 @@ class ACLContext:
     @ivar default_policy: C{allow} or C{deny}: the decision where no rule matches.
     @ivar down_policy: what client agents do when no server can be reached.
     @ivar replicates_tokens: outside the primary datacenter: whether its tokens are replicated here.
+    @ivar keeps_own_tokens: whether it was its own primary with ACLs, and does not follow the configured one yet.
+    @ivar awaits_role: whether this server is starting, and its state will soon show whether it keeps its own tokens.
     @ivar replication_token: the secret for requests to the primary datacenter; empty for none.
     @ivar reset_index: the index with which an operator allows a second bootstrap; 0 for none.
     @ivar forget_reset: deletes that index, so that it works only once.
@@ -145,6 +147,8 @@ class ACLContext:
     _: KW_ONLY
     is_primary: bool = True
     replicates_tokens: bool = False
+    keeps_own_tokens: Callable[[], bool] = lambda: False
+    awaits_role: Callable[[], bool] = lambda: False
     replication_token: Callable[[], str] = str
     reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0)
     forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None)
@@ -157,4 +161,4 @@ class ACLContext:
     @property
     def has_tokens(self) -> bool:
         """Whether this datacenter has tokens. Secondary ones can leave them to the primary."""
-        return self.is_primary or (self.replicates_tokens and bool(self.replication_token()))
+        return self.is_primary or (self.replicates_tokens and bool(self.replication_token())) or self.keeps_own_tokens()

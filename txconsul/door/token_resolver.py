@@ -102,6 +102,16 @@ def is_in_replica(server: ServerContext, secret: str) -> bool:
     return token is not None and token.local
 
 
+def is_own_token(server: ServerContext, secret: str) -> bool:
+    """
+    In a datacenter that does not replicate tokens: return whether its state decides about a secret all the same, since
+    it was its own primary and does not follow the new one yet. A server that is starting cannot know that.
+    """
+    if server.acl.awaits_role():
+        return True
+    return server.acl.keeps_own_tokens() and (secret or ANONYMOUS_SECRET) in server.store.tables.acl.tokens.rows
+
+
 class StateTokenResolver:
     """
     A L{txconsul.door.authorizer.TokenResolver} that reads this server's state.

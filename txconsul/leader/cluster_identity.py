@@ -14,6 +14,7 @@ import msgspec
 from twisted.internet.defer import CancelledError, Deferred, DeferredList
 from twisted.python.failure import Failure
 
+from txconsul.connect.spiffe import trust_domain
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.acl import tokens
@@ -27,6 +28,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context
 from txconsul.records.raft.status import NO_ORIGIN_YET
 from txconsul.state.origin import ASSIGNED
+from txconsul.state.store import Store
 
 
 class ClusterIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -105,6 +107,25 @@ async def read_identity(ask: Ask, datacenter: str, token: str, *, is_primary: bo
         elif not any(text in result.getErrorMessage() for text in (ACLDisabled.text, ca.ConnectDisabled.text)):
             errors[name] = result.getErrorMessage()
     return SeenIdentity(identity, errors)
+
+
+def own_identity(store: Store) -> ClusterIdentity:
+    """Return the facts of a primary datacenter's state that its secondaries copy."""
+    anonymous, roots = store.acl_tokens.of(ANONYMOUS)[1], store.tables.ca_roots.rows.values()
+    return ClusterIdentity(
+        acls="" if anonymous is None else str(unpack_time(anonymous.create_time)),
+        trust_domain=next((trust_domain(root.external_trust_domain) for root in roots if root.active), ""),
+        roots=tuple(sorted([root.id for root in roots])),
+    )
+
+
+def were_federated(own: ClusterIdentity, other: ClusterIdentity) -> bool:
+    """
+    Return whether it is proven that one of two primaries has replicated from the other. A root counts only within one
+    trust domain, since independent datacenters may get the same root from Vault or from their settings.
+    """
+    shares_root = own.trust_domain == other.trust_domain and not set(own.roots).isdisjoint(other.roots)
+    return shares_root or (bool(own.acls) and own.acls == other.acls)
 
 
 def is_same_cluster(known: ClusterIdentity, seen: SeenIdentity) -> bool | None:

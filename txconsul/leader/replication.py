@@ -14,7 +14,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from itertools import chain, compress
 from math import nan
-from typing import Generic, Protocol, TypeVar
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, DeferredList
@@ -104,7 +104,19 @@ async def may_read(
 
 
 class ReplicationPaused(TxconsulError):
-    """The source is another cluster than before."""
+    """The source is not the known cluster, and to follow it would lose data."""
+
+
+class ReplicationLoss(NamedTuple):
+    """
+    How many records of users a replication would delete or overwrite.
+
+    @ivar error: why the source's records cannot be listed. Then all count as lost.
+    """
+
+    subject: str
+    records: int
+    error: str = ""
 
 
 class ReplicationSource:
@@ -242,8 +254,8 @@ class Replication(Service, ABC):
         """Compare now, without changing anything."""
 
     @abstractmethod
-    async def would_lose_data(self) -> bool:
-        """Return whether a round would now delete or overwrite anything but what a new cluster creates by itself."""
+    async def loss(self) -> ReplicationLoss:
+        """Count what a round would now delete or overwrite, except what a new cluster creates by itself."""
 
     @abstractmethod
     async def copy(self, min_index: int) -> int:
@@ -349,18 +361,29 @@ class Replicator(Replication, Generic[Item]):
 
     async def pending_deletions(self) -> PendingDeletions:
         response = await self._type.list_remote(QueryOptions())
-        gone, _ = await self._server.slices.run(self._differences(response.value, self._type.present()))
-        names = tuple(map(self._type.label, gone[:NAMES_MAX]))
-        return PendingDeletions(subject=self.subject, stored=len(self._type.present()), deleted=len(gone), names=names)
+        present, slices = self._type.present(), self._server.slices
+        gone, changed = await slices.run(self._differences(response.value, present))
+        keys = await slices.run(self._keys_of_users(present))
+        overwritten = [record for record in changed if self._type.key(record) in keys]
+        return PendingDeletions(
+            subject=self.subject,
+            stored=len(present),
+            deleted=len(gone),
+            names=tuple(map(self._type.label, gone[:NAMES_MAX])),
+            overwritten=tuple(map(self._type.label, overwritten[:NAMES_MAX])),
+        )
 
-    async def would_lose_data(self) -> bool:
+    async def loss(self) -> ReplicationLoss:
         replicated_type, slices = self._type, self._server.slices
         keys = await slices.run(self._keys_of_users(replicated_type.present()))
         if not keys:
-            return False
-        listed = (await replicated_type.list_remote(QueryOptions())).value
+            return ReplicationLoss(self.subject, 0)
+        try:
+            listed = (await replicated_type.list_remote(QueryOptions())).value
+        except TxconsulError as error:
+            return ReplicationLoss(self.subject, len(keys), str(error))
         gone, changed = await slices.run(self._differences(listed, replicated_type.present()))
-        return not keys.isdisjoint(map(replicated_type.key, chain(gone, changed)))
+        return ReplicationLoss(self.subject, len(keys.intersection(map(replicated_type.key, chain(gone, changed)))))
 
     def _keys_of_users(self, present: Sequence[Item]) -> Steps[set[Hashable]]:
         """Return the keys of the records that no new cluster has."""

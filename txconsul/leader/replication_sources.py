@@ -1,6 +1,8 @@
 """
-Pauses replication while its source is another cluster than before, such as a primary datacenter with empty disks.
-It goes on if that deletes and overwrites nothing but what a new cluster creates by itself.
+Pauses replication from an unknown cluster, if it would delete or overwrite what users have made.
+
+A source is unknown if it is another cluster than before, such as a primary datacenter with empty disks. So is the first
+primary of a datacenter that was its own, unless the two were federated before.
 
 The identity of each source is in the system metadata, so it outlasts restarts and leaders. The pause itself is not
 stored: each attempt compares again, and so notices that the source was restored.
@@ -20,19 +22,23 @@ from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND
+from txconsul.leader.acl.replication import count_tokens_of_users
 from txconsul.leader.cluster_identity import (
     ClusterIdentity,
     SeenIdentity,
     UnknownIdentity,
     is_same_cluster,
+    own_identity,
     read_identity,
+    were_federated,
 )
-from txconsul.leader.replication import Replication, ReplicationPaused, ReplicationSource
-from txconsul.leader.takeover import Servers
+from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource
+from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.replication_sources import PendingDeletions, SourceConfirmation
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -47,6 +53,11 @@ STORE_SUCCESS_SECONDS = 600
 CHECK_SECONDS = 2.0
 #: Seconds for which a cluster whose data would replace copies is not compared again. That lists all its records.
 COMPARE_SECONDS = 15.0
+#: The advice for a datacenter that was its own primary.
+_FIRST_ACTION = (
+    "Copy what you need to the primary, and then run txconsul operator datacenter confirm-primary in this datacenter."
+    " Or remove primary_datacenter from its servers, and restart them."
+)
 
 
 def _write(server: ServerContext, key: str, value: str | None) -> Deferred[object]:
@@ -54,6 +65,18 @@ def _write(server: ServerContext, key: str, value: str | None) -> Deferred[objec
     op, entry = "delete" if value is None else "upsert", SystemMetadataEntry(key=key, value=value or "")
     request = SystemMetadataRequest(datacenter=server.status.datacenter, op=op, entry=entry)
     return server.propose(Command.SYSTEM_METADATA, request)
+
+
+class _SourceJob(Job):
+    """Fails while replication is paused. @ivar is_first: this datacenter was its own primary, so no restore helps."""
+
+    is_first = False
+
+    def status(self, offset: float) -> JobStatus:
+        status = super().status(offset)
+        if self.is_first:
+            return msgspec.structs.replace(status, title="First replication from the primary", action=_FIRST_ACTION)
+        return status
 
 
 class VerifiedSource(ReplicationSource):
@@ -67,14 +90,15 @@ class VerifiedSource(ReplicationSource):
 
     _log = Logger("txconsul.leader")
 
-    def __init__(self, server: ServerContext, datacenter: str) -> None:
+    def __init__(self, server: ServerContext, datacenter: str, agreement: PrimaryAgreement) -> None:
         self.datacenter = datacenter
+        self._agreement = agreement
         self._server = server
         self._is_primary = datacenter == server.primary
         self.key = f"{IDENTITY_KEYS}{'primary' if self._is_primary else 'keys'}/{datacenter}"
         self.replications: list[Replication] = []
         self.token = ""
-        self.job = Job("replication_source", server.clock.seconds, datacenter)
+        self.job = _SourceJob("replication_source", server.clock.seconds, datacenter)
         self._writing = DeferredLock()
         self._is_following = False
         self._last_seen = ClusterIdentity()
@@ -82,8 +106,9 @@ class VerifiedSource(ReplicationSource):
         self._replacements = 0
         #: How often a pause has ended. A check that began before must not start it again.
         self._resumptions = 0
-        #: The cluster whose data would replace copies, and when that was found.
-        self._harmful = ClusterIdentity(), 0.0
+        #: The cluster that was compared last, when that was, and what following it would lose.
+        self._compared = ClusterIdentity(), 0.0, ""
+        self._logged_cause = ""
         #: By key, the times of the last successes that are not stored yet.
         self._successes: dict[str, int] = {}
 
@@ -99,7 +124,14 @@ class VerifiedSource(ReplicationSource):
         if version != self._replacements:  # it may have responded while it was empty, and was restored since
             raise Unavailable(f"datacenter {self.datacenter} has got new servers or data during the query")
 
+    def _is_first(self) -> bool:
+        """Return whether this datacenter was its own primary, and has not accepted this one yet."""
+        return self._is_primary and self._agreement.is_becoming_secondary()
+
     def _known(self) -> ClusterIdentity:
+        """Return the identity of the cluster from which the data here is."""
+        if self._is_first():
+            return own_identity(self._server.store)
         entry = self._server.store.tables.metadata.rows.get(self.key)
         return ClusterIdentity() if entry is None else msgspec.json.decode(entry.value, type=ClusterIdentity)
 
@@ -114,6 +146,8 @@ class VerifiedSource(ReplicationSource):
         return seen
 
     async def _is_known(self, seen: SeenIdentity) -> bool:
+        if self._is_first():
+            return were_federated(self._known(), seen.identity)
         is_same = is_same_cluster(self._known(), seen)
         if is_same is not None:
             return is_same
@@ -124,22 +158,30 @@ class VerifiedSource(ReplicationSource):
                 return False
         return True
 
-    async def _loses_nothing(self, other: ClusterIdentity) -> bool:
+    async def _describe_losses(self, other: ClusterIdentity) -> str:
         """
-        Return whether this datacenter can follow another cluster without losing anything that users have made. The
-        copies here may be the last ones, so any doubt counts as a loss.
+        Count the work of users that is lost by following another cluster; empty for none. The copies here may be the
+        last ones, so any doubt counts as a loss.
         """
-        now, (harmful, since) = self._server.clock.seconds(), self._harmful
-        if (other == harmful and now - since < COMPARE_SECONDS) or self._replaces_used_roots(other):
-            return False
-        try:
-            for replication in self.replications:
-                if await replication.would_lose_data():
-                    self._harmful = other, now
-                    return False
-        except TxconsulError:
-            return False
-        return True
+        server = self._server
+        losses = [await replication.loss() for replication in self.replications]
+        if self._is_first() and server.token_resolver is not None and not server.acl.replicates_tokens:
+            # They stay in the state, but only those of the primary are valid then.
+            losses.append(ReplicationLoss("ACL tokens", await server.slices.run(count_tokens_of_users(server.store))))
+        if self._replaces_used_roots(other):
+            losses.append(ReplicationLoss("root certificates", len(self._known().roots)))
+        losses = [loss for loss in losses if loss.records]
+        counts = [f"{'up to ' if loss.error else ''}{loss.records} of its {loss.subject}" for loss in losses]
+        error = next((f" (they cannot be compared: {loss.error})" for loss in losses if loss.error), "")
+        return ", ".join(counts) + error
+
+    async def _recent_losses(self, other: ClusterIdentity) -> str:
+        """Return the result of L{_describe_losses}. A loss may be up to L{COMPARE_SECONDS} old."""
+        now, (compared, since, losses) = self._server.clock.seconds(), self._compared
+        if not losses or other != compared or now - since >= COMPARE_SECONDS:
+            losses = await self._describe_losses(other)
+            self._compared = other, now, losses
+        return losses
 
     def _replaces_used_roots(self, other: ClusterIdentity) -> bool:
         """Return whether services here are in a mesh whose root certificates another cluster lacks."""
@@ -162,18 +204,21 @@ class VerifiedSource(ReplicationSource):
                 f" {error}. If it is a new one, {self._remedy()}"
             ) from None
         if is_known:
-            await self._writing.run(lambda: self._remember(self._known().updated(seen.identity)))
-        elif await self._loses_nothing(seen.identity):
+            await self._writing.run(self._update, seen.identity)
+        elif not (losses := await self._recent_losses(seen.identity)):
             await self._writing.run(self._follow, seen.identity)
         elif resumptions != self._resumptions:
             raise Unavailable(f"datacenter {self.datacenter} was restored or confirmed during the query")
         else:
-            self._pause()
+            self._pause(losses)
             raise ReplicationPaused(self.problem)
         self._resume()
 
+    async def _update(self, seen: ClusterIdentity) -> None:
+        await self._remember(seen if self._is_first() else self._known().updated(seen))
+
     async def _follow(self, other: ClusterIdentity) -> None:
-        if other != self._known():
+        if self._is_first() or other != self._known():
             await self._remember(other)
             self._log.info(
                 "Following the new cluster of datacenter={name}, since no copy here is lost by it", name=self.datacenter
@@ -197,21 +242,34 @@ class VerifiedSource(ReplicationSource):
             reason.trap(TxconsulError)  # the replications report the same error
 
     async def _remember(self, identity: ClusterIdentity) -> None:
-        if identity != self._known():
+        """Store the identity of the source. A datacenter that was its own primary becomes a secondary by that."""
+        if is_first := self._is_first():
+            self._agreement.check_role()
+        if is_first or identity != self._known():
             await _write(self._server, self.key, msgspec.json.encode(identity).decode())
+        if is_first:
+            await self._agreement.store_primary()
 
     def _remedy(self) -> str:
         option = "" if self._is_primary else f" -source={self.datacenter}"
         return f"restore its snapshot, or accept it here with txconsul operator datacenter confirm-primary{option}"
 
-    def _pause(self) -> None:
-        if not self.problem:
-            self.problem = (
-                f"replication is paused, because datacenter {self.datacenter} is another cluster than before:"
-                f" {self._remedy()}"
+    def _pause(self, losses: str) -> None:
+        """Report the pause. Anybody may read C{problem}, so only the log and the job have the losses."""
+        here, self.job.is_first = self._server.status.datacenter, self._is_first()
+        if self.job.is_first:
+            reason, advice = (
+                f"{here} was its own primary and has not accepted {self.datacenter}",
+                f". {_FIRST_ACTION}",
             )
-            self._log.error("Nothing is copied or deleted: {problem}", problem=self.problem)
-        self.job.failed(f"datacenter {self.datacenter} is another cluster than before, so replication is paused")
+        else:
+            reason, advice = f"{self.datacenter} is another cluster than before", f": {self._remedy()}"
+        cause = f"datacenter {reason}, so replication is paused. {here} would lose {losses}"
+        if not self.problem or cause != self._logged_cause:
+            self._logged_cause = cause
+            self._log.error("Nothing is copied or deleted: {cause}{advice}", cause=cause, advice=advice)
+        self.problem = f"replication is paused, because datacenter {reason}{advice}"
+        self.job.failed(cause)
 
     def _resume(self) -> None:
         if self.problem:
@@ -234,6 +292,7 @@ class VerifiedSource(ReplicationSource):
                 deletions.append(await replication.pending_deletions())
             except TxconsulError as error:
                 deletions.append(PendingDeletions(subject=replication.subject, error=str(error)))
+        own_losses = (await self._describe_losses(seen.identity) or "nothing") if self._is_first() else ""
         if not dry_run:
             await self._writing.run(self._remember, seen.identity)
             self._log.warn("An operator has confirmed the new cluster of datacenter={name}", name=self.datacenter)
@@ -243,6 +302,7 @@ class VerifiedSource(ReplicationSource):
             paused=True,
             deletions=tuple(deletions),
             replaces_roots=bool(known.trust_domain) and seen.identity.trust_domain not in ("", known.trust_domain),
+            own_losses=own_losses,
         )
 
     # ---- the times of the last successes ----
@@ -282,11 +342,13 @@ class ReplicationSources(Service):
 
     name = "sources of replication"
 
-    def __init__(self, server: ServerContext, members: Callable[[], Iterable[Member]], wan: Servers) -> None:
-        """@param members: returns those of this datacenter's gossip pool, and C{wan} the servers of all datacenters."""
+    def __init__(
+        self, server: ServerContext, members: Callable[[], Iterable[Member]], agreement: PrimaryAgreement
+    ) -> None:
+        """@param members: returns those of this datacenter's gossip pool."""
         self._server = server
         self._members = members
-        self._wan = wan
+        self._agreement = agreement
         self._sources: dict[str, VerifiedSource] = {}
         self._alarm = Alarm(server.clock, self._check)
         server.metrics.gauges(self._gauges)
@@ -299,7 +361,7 @@ class ReplicationSources(Service):
     def of(self, datacenter: str) -> VerifiedSource:
         """The source with this name. It is added if it is new."""
         if datacenter not in self._sources:
-            self._sources[datacenter] = VerifiedSource(self._server, datacenter)
+            self._sources[datacenter] = VerifiedSource(self._server, datacenter, self._agreement)
         return self._sources[datacenter]
 
     def add(self, replication: Replication, token: str = "") -> None:
@@ -336,14 +398,14 @@ class ReplicationSources(Service):
 
     def _check(self) -> None:
         for name, source in self._sources.items():
-            alive = [one.id for one in self._wan() if one.datacenter == name and one.status is MemberStatus.ALIVE]
-            source.follow_servers(alive)
+            servers = [one for one in self._agreement.wan() if one.datacenter == name]
+            source.follow_servers([one.id for one in servers if one.status is MemberStatus.ALIVE])
         if self._forget_former_sources() or self._sources:
             self._alarm.set(self._server.clock.seconds() + CHECK_SECONDS)
 
     def _forget_former_sources(self) -> bool:
         """
-        Delete their identities, so that any cluster is accepted when one is configured again. This waits until all
+        Delete their identities, so that a source that is configured again counts as new. This waits until all
         servers have the same primary, since a leader with the former setting still needs that identity.
 
         @return: whether there were any.

@@ -4,6 +4,9 @@ A secondary datacenter becomes the primary one when all its voters name it in C{
 The servers are restarted one by one, so for a while they differ, and any of them can lead. The system metadata has the
 primary datacenter on which they last agreed. A leader that differs from it neither acts as the primary nor gives that
 role up. Otherwise one leader would accept writes, and the next would undo them by replication.
+
+A primary datacenter gives up its role only when it has accepted the new primary, since that may cost its data; see
+L{txconsul.leader.replication_sources}. Until then, it is enough to remove the setting.
 """
 
 from __future__ import annotations
@@ -21,12 +24,14 @@ from txconsul.door.server_context import RaftAccess
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
 from txconsul.metrics.jobs import Job
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.raft.log import Server
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id
 from txconsul.state.commands import encode_command
+from txconsul.state.origin import stored_origin
 from txconsul.state.store import Store
 
 #: The key in the system metadata. A datacenter that was always the primary does not have it.
@@ -54,8 +59,21 @@ def stored_role(store: Store, datacenter: str) -> bool | None:
     """Return whether a state is that of the primary datacenter; None if it does not show that."""
     if (entry := store.tables.metadata.rows.get(PRIMARY_KEY)) is not None and entry.value:
         return entry.value == datacenter
-    # Without a stored name, the certificate authority shows the role.
-    return next((not is_of_secondary(root) for root in store.tables.ca_roots.rows.values() if root.active), None)
+    for root in store.tables.ca_roots.rows.values():
+        if root.active:
+            return not is_of_secondary(root)
+    return True if _has_own_data(store) else None
+
+
+def _has_own_data(store: Store) -> bool:
+    """Return whether a state without a mesh has data that replication would replace, and no sign that it is a copy."""
+    tables = store.tables
+    if any(state.primary_modify_index != state.modify_index for state in tables.federation_states.rows.values()):
+        return False  # a secondary of Consul copies these even without a mesh
+    if tables.acl.policies.rows:
+        return ANONYMOUS_SECRET in tables.acl.tokens.rows  # every primary has it
+    # Every release that writes an origin also stores the name of a secondary's primary.
+    return bool(tables.config_entries.rows) or bool(stored_origin(store) and len(tables.kv))
 
 
 class PrimaryAgreement:
@@ -84,6 +102,20 @@ class PrimaryAgreement:
     def is_changing(self) -> bool:
         """Whether this server gives its datacenter another role than the state does."""
         return stored_role(self._store, self.datacenter) not in (None, self.primary == self.datacenter)
+
+    def is_becoming_secondary(self) -> bool:
+        """Return whether this server names another primary, while the state is still that of a primary."""
+        return self.primary != self.datacenter and self.is_changing()
+
+    def may_run_duties(self) -> bool:
+        """Return whether the duties of this server's role may run. Replication itself verifies a new primary."""
+        return not (self.disagreement() if self.is_becoming_secondary() else self.is_changing())
+
+    async def store_primary(self) -> None:
+        """Write this server's primary datacenter to the state."""
+        entry = SystemMetadataEntry(key=PRIMARY_KEY, value=self.primary)
+        request = SystemMetadataRequest(datacenter=self.datacenter, op="upsert", entry=entry)
+        await self._consensus.propose(encode_command(Command.SYSTEM_METADATA, request), request)
 
     def disagreement(self) -> str:
         """Which voters do not give this datacenter the role that this server gives it; empty if all do."""
@@ -129,10 +161,9 @@ class PrimaryAgreement:
         @raise InvalidRequest: it could be lost, or would be forwarded in a circle.
         """
         own, primary = self.datacenter, self.primary
-        if is_leader and (primary == own or self.is_changing()):
-            problem = self.disagreement()
-        else:
-            problem = "" if primary == own else self._forwarding_problem()
+        problem = self.disagreement() if is_leader and (primary == own or self.is_changing()) else ""
+        if not problem and primary != own:
+            problem = self._forwarding_problem()
         if problem:
             raise InvalidRequest(f"Global ACL objects and config entries cannot be changed now: {problem}")
 
@@ -156,15 +187,10 @@ class Takeover(Service):
     _log = Logger("txconsul.leader")
 
     def __init__(
-        self,
-        agreement: PrimaryAgreement,
-        consensus: RaftAccess,
-        clock: IReactorTime,
-        prepare: Callable[[], Awaitable[None]],
+        self, agreement: PrimaryAgreement, clock: IReactorTime, prepare: Callable[[], Awaitable[None]]
     ) -> None:
         """@param prepare: writes what must be in the state before this datacenter acts as the primary."""
         self._agreement = agreement
-        self._consensus = consensus
         self._clock = clock
         self._prepare = prepare
         self._alarm = Alarm(clock, self._check)
@@ -198,12 +224,13 @@ class Takeover(Service):
         agreement = self._agreement
         problem = agreement.disagreement()
         if agreement.is_changing():
-            must_store = not problem
+            must_store = not problem and not agreement.is_becoming_secondary()
         else:
             must_store = agreement.primary not in (agreement.datacenter, agreement.stored())
         if must_store:
             Deferred.fromCoroutine(self._store_primary()).addCallbacks(self._on_stored, self._on_failure)
         else:
+            self._start_duties()
             self._report(problem)
 
     async def _store_primary(self) -> None:
@@ -211,15 +238,16 @@ class Takeover(Service):
         takes_over = agreement.primary == agreement.datacenter
         if takes_over:
             await self._prepare()
-        entry = SystemMetadataEntry(key=PRIMARY_KEY, value=agreement.primary)
-        request = SystemMetadataRequest(datacenter=agreement.datacenter, op="upsert", entry=entry)
-        await self._consensus.propose(encode_command(Command.SYSTEM_METADATA, request), request)
+        await agreement.store_primary()
         if takes_over:
             self._log.info("This datacenter has taken over as the primary: datacenter={name}", name=agreement.primary)
 
-    def _on_stored(self, _: None) -> None:
+    def _start_duties(self) -> None:
         for duty in self._duties:
             duty.start_if_agreed()
+
+    def _on_stored(self, _: None) -> None:
+        self._start_duties()
         self._report(self._agreement.disagreement())
 
     def _on_failure(self, reason: Failure) -> None:
@@ -240,7 +268,7 @@ class Takeover(Service):
 
 
 class _WaitingDuty(Service):
-    """Runs a duty while the leader's role for its datacenter is the stored one."""
+    """Runs a duty once the voters agree on the leader's role for its datacenter."""
 
     def __init__(self, duty: Service, agreement: PrimaryAgreement) -> None:
         self._duty = duty
@@ -248,7 +276,7 @@ class _WaitingDuty(Service):
 
     @property
     def jobs(self) -> Iterator[Job]:
-        if not self._agreement.is_changing():
+        if self._agreement.may_run_duties():
             yield from self._duty.jobs  # type: ignore[attr-defined]
 
     def startService(self) -> None:
@@ -256,7 +284,7 @@ class _WaitingDuty(Service):
         self.start_if_agreed()
 
     def start_if_agreed(self) -> None:
-        if self.running and not self._duty.running and not self._agreement.is_changing():
+        if self.running and not self._duty.running and self._agreement.may_run_duties():
             self._duty.startService()
 
     def stopService(self) -> object:

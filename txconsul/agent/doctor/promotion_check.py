@@ -143,6 +143,10 @@ class PromotionChecker:
                 f"{primary} is the primary datacenter of its servers already. Ask an agent of a secondary. During a "
                 "promotion, txconsul operator doctor shows what it waits for"
             )
+        if server.changes_role():
+            raise InvalidRequest(
+                f"{self._datacenter} does not follow {primary} yet. To keep it a primary, remove primary_datacenter"
+            )
         if authorizer is None:
             return assess_without_token(self._datacenter, primary, server.acl.replicates_tokens)
         responds = await self._primary_responds(server)

@@ -14,6 +14,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.doctor.waiting import HEAD_START_SECONDS, AllFailed, first_result
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR, RemoteTokenResolver
+from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResolver
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.errors import Unavailable
@@ -53,6 +54,8 @@ async def _wait_for_permissions(
         return first_result(server_calls(method, request, call.token), TOKEN_SECONDS, context.clock)
 
     resolver = context.token_resolver
+    if isinstance(resolver, ReplicatedTokenResolver):
+        resolver = resolver.resolver_of(token)
     attempts: list[Callable[[], Deferred[None]]] = [lambda: known]
     if isinstance(resolver, RemoteTokenResolver):
         attempts.append(partial(resolver.resolve_with, ask_all, token))

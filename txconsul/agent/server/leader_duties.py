@@ -88,7 +88,7 @@ class LeaderDuties(ReportingMultiService):
         self._server = server
         store, clock, datacenter = server.store, server.clock, settings.datacenter
         self.timers = timers
-        self.sources = sources = ReplicationSources(server, group.members, agreement.wan)
+        self.sources = sources = ReplicationSources(server, group.members, agreement)
         self._acl_replication: ACLReplication | None = None
         self._replicators: list[Replicator[Any]] = []
         has_intentions = None
@@ -110,7 +110,7 @@ class LeaderDuties(ReportingMultiService):
             wall=self._wall,
             clock=clock,
         )
-        self._takeover = Takeover(agreement, consensus, clock, self._prepare_takeover)
+        self._takeover = Takeover(agreement, clock, self._prepare_takeover)
         for replicator in (*(self._acl_replication or ()), *self._replicators):
             self.sources.add(replicator)
         for replicator, row in zip(self._key_replicators, settings.kv_replication, strict=True):

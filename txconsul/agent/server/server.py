@@ -7,6 +7,7 @@ Its clock, stores, transport and randomness are arguments, so that a whole serve
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -40,7 +41,7 @@ from txconsul.door.door_context import AgentStatus, Ask, RequestForwarder
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import disable_feature
 from txconsul.door.server_context import ServerContext
-from txconsul.door.token_resolver import NewTokens, StateTokenResolver, is_in_replica
+from txconsul.door.token_resolver import NewTokens, StateTokenResolver, is_in_replica, is_own_token
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS
@@ -56,7 +57,7 @@ from txconsul.leader.guards import ServerGuards
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.peering.connections import Dial
-from txconsul.leader.takeover import PrimaryAgreement, Servers
+from txconsul.leader.takeover import PrimaryAgreement, Servers, stored_role
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.providers.ca_providers import CAPlugins
@@ -217,6 +218,11 @@ class ServerService(ReportingMultiService, Observer):
         )
         primary = settings.primary or settings.datacenter
         agreement = PrimaryAgreement(self.store, self.consensus, settings.datacenter, primary, lan_servers, wan_servers)
+        acl = replace(
+            acl,
+            keeps_own_tokens=lambda: bool(self.store.acl_tokens.bootstrap_index) and agreement.is_becoming_secondary(),
+            awaits_role=partial(self._awaits_role, clock.seconds() + settings.hold_timeout / 2),
+        )
         self.mesh = make_mesh(
             settings,
             self.store,
@@ -344,6 +350,17 @@ class ServerService(ReportingMultiService, Observer):
             return False
         return not self._leaders.supports_replicas(consensus.leader_address)
 
+    def _awaits_role(self, deadline: float) -> bool:
+        """
+        Return whether the state may still turn out to be that of a primary datacenter.
+
+        @param deadline: ends the wait for a leader, since a secondary resolves tokens without one too.
+        """
+        status = self.context.status
+        if status.caught_up or stored_role(self.store, status.datacenter) is False:
+            return False
+        return status.leader_known or self._clock.seconds() < deadline
+
     def _make_token_resolver(
         self,
         wall_ns: Callable[[], int],
@@ -355,8 +372,6 @@ class ServerService(ReportingMultiService, Observer):
         if not settings.access:
             return None
         primary = acl.primary_tokens = None if remote is None else remote(self._ask, self.store)
-        if primary is not None and not acl.replicates_tokens:
-            return primary
         state = StateTokenResolver(
             self.store,
             settings.datacenter,
@@ -375,6 +390,8 @@ class ServerService(ReportingMultiService, Observer):
         )
         if primary is None:
             return state
+        if not acl.replicates_tokens:
+            return ReplicatedTokenResolver(state, primary, lambda secret: is_own_token(self.context, secret), "")
         return ReplicatedTokenResolver(
             state,
             primary,

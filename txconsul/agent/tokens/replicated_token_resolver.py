@@ -11,8 +11,9 @@ from txconsul.records.secrets import same_secret
 
 class ReplicatedTokenResolver:
     """
-    A L{TokenResolver} for a datacenter that replicates tokens. It asks the primary datacenter until the first
-    replication is complete, so that an operator can set the replication token.
+    A L{TokenResolver} that chooses between the state and the primary datacenter. With token replication, it asks the
+    primary until the first replication is complete, so that an operator can set the replication token. Without, it
+    uses the state only for the tokens from the datacenter's time as a primary.
 
     @param is_replicated: whether C{state} can decide about a secret.
     @param initial: the initial management token. Its requests wait while the primary cannot be reached.
@@ -33,8 +34,12 @@ class ReplicatedTokenResolver:
                 return authorizer
         return self._state.authorizer(token)
 
+    def resolver_of(self, token: str) -> TokenResolver:
+        """Return the resolver that decides about a token."""
+        return self._state if self._is_replicated(token) else self._primary
+
     def accessor_of(self, token: str) -> str | None:
-        return (self._state if self._is_replicated(token) else self._primary).accessor_of(token)
+        return self.resolver_of(token).accessor_of(token)
 
     def recover_with(self, token: str) -> None:
         self._state.recover_with(token)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.door.token_resolver import is_in_replica
+from txconsul.door.token_resolver import is_in_replica, is_own_token
 from txconsul.errors import ACLDisabled, InvalidRequest
 from txconsul.records.acl.requests import (
     BY_ACCESSOR,
@@ -54,10 +54,11 @@ def redirect_resolution(request: Resolution, server: ServerContext) -> Resolutio
         secret = request.token_id
     else:
         secret = request.token
-    if not server.acl.replicates_tokens or request.datacenter not in ("", server.status.datacenter):
+    if not server.primary or request.datacenter not in ("", server.status.datacenter):
         return redirect_to_tokens(request, server)
     require_acls(request, server)
-    return request if is_in_replica(server, secret) else replace(request, datacenter=server.primary)
+    is_in_state = is_in_replica if server.acl.replicates_tokens else is_own_token
+    return request if is_in_state(server, secret) else replace(request, datacenter=server.primary)
 
 
 def require_tokens(request: R, server: ServerContext) -> R:

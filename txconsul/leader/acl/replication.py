@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 
+from txconsul.door.long_reads import in_steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import objects
@@ -115,6 +116,8 @@ def _same_token(ours: acl.ACLToken, listed: acl.ACLToken) -> bool:
         _same_values(_TOKEN_FIELDS(ours), _TOKEN_FIELDS(listed))
         and (listed.secret_id == HIDDEN or same_secret(ours.secret_id, listed.secret_id))
         and (ours.expiration_time or NO_TIME) == (listed.expiration_time or NO_TIME)
+        # This time identifies a federation, so a datacenter that joins one must not keep its own.
+        and (ours.accessor_id != ANONYMOUS or unpack_time(ours.create_time) == unpack_time(listed.create_time))
         and _has_links(ours.policies, listed.policies)
         and _has_links(ours.roles, listed.roles)
     )
@@ -197,6 +200,24 @@ _TOKENS = _Kind[acl.ACLToken](
 )
 
 
+def _is_automatic_token(token: acl.ACLToken) -> bool:
+    if token.roles or token.service_identities or token.node_identities or token.templated_policies:
+        return False
+    policies = [link.id for link in token.policies or ()]
+    if token.accessor_id == ANONYMOUS:
+        return not policies
+    return token.description == INITIAL_DESCRIPTION and policies == [MANAGEMENT]
+
+
+def count_tokens_of_users(store: Store) -> Steps[int]:
+    """Count the global and local tokens, except those that a new cluster creates by itself."""
+    count = 0
+    for tokens in in_steps([*store.tables.acl.tokens.rows.values()]):
+        count += sum(not _is_automatic_token(token) for token in tokens)
+        yield
+    return count
+
+
 class _ReplicatedACLs(Generic[Item]):
     """
     See L{ReplicatedType<txconsul.leader.replication.ReplicatedType>}. The lists contain hashes; the items are read by
@@ -222,12 +243,7 @@ class _ReplicatedACLs(Generic[Item]):
         """Return whether an item is a built-in policy, or one of the first tokens as a new cluster makes it."""
         if not isinstance(record, acl.ACLToken):
             return isinstance(record, acl.ACLPolicy) and record.id in BUILTIN_POLICIES
-        if record.roles or record.service_identities or record.node_identities or record.templated_policies:
-            return False
-        policies = [link.id for link in record.policies or ()]
-        if record.accessor_id == ANONYMOUS:
-            return not policies
-        return record.description == INITIAL_DESCRIPTION and policies == [MANAGEMENT]
+        return _is_automatic_token(record)
 
     def present(self) -> list[Item]:
         """The items of this datacenter."""

@@ -28,6 +28,7 @@ from txconsul.leader.replication import (
     PAUSE_SECONDS,
     REQUESTS_AT_ONCE,
     Replication,
+    ReplicationLoss,
     ReplicationSource,
     call_datacenter,
     is_anonymous,
@@ -140,16 +141,21 @@ class KeyReplicator(Replication):
         response = await call_datacenter(server, list_entries, request, settings.token)
         return await server.slices.run(differences(server.store, settings, [*response.value]))
 
-    async def would_lose_data(self) -> bool:
-        gone, changed = await self._compare()
-        return bool(gone) or await self._server.slices.run(_has_any(self._server.store, changed))
+    async def _count_copies(self) -> int:
+        return len(await self._server.slices.run(_copies_without(self._server.store, self._settings, set())))
+
+    async def loss(self) -> ReplicationLoss:
+        try:
+            gone, changed = await self._compare()
+        except TxconsulError as error:
+            return ReplicationLoss(self.subject, await self._count_copies(), str(error))
+        overwritten = await self._server.slices.run(_count_stored(self._server.store, changed))
+        return ReplicationLoss(self.subject, len(gone) + overwritten)
 
     async def pending_deletions(self) -> PendingDeletions:
-        server, settings = self._server, self._settings
         gone, _ = await self._compare()
-        stored = len(await server.slices.run(_copies_without(server.store, settings, set())))
         names = tuple([key.decode(errors="replace") for key in gone[:NAMES_MAX]])
-        return PendingDeletions(subject=self.subject, stored=stored, deleted=len(gone), names=names)
+        return PendingDeletions(subject=self.subject, stored=await self._count_copies(), deleted=len(gone), names=names)
 
     async def copy(self, min_index: int) -> int:
         """Wait for a change of the source, then copy it. All keys are compared, which also undoes local changes."""
@@ -296,13 +302,13 @@ def _copies_without(store: Store, settings: KeyCopy, names: set[bytes]) -> Steps
     return keys
 
 
-def _has_any(store: Store, entries: list[DirEntry]) -> Steps[bool]:
-    """Return whether this datacenter has the key of one of these entries."""
+def _count_stored(store: Store, entries: list[DirEntry]) -> Steps[int]:
+    """Count the entries whose keys this datacenter has."""
+    count = 0
     for batch in long_reads.in_steps(entries):
-        if any(store.tables.kv.get(entry.key) is not None for entry in batch):
-            return True
+        count += sum(store.tables.kv.get(entry.key) is not None for entry in batch)
         yield
-    return False
+    return count
 
 
 def _is_same(ours: DirEntry, theirs: DirEntry) -> bool:

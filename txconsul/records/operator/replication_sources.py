@@ -26,6 +26,7 @@ class PendingDeletions(Record, frozen=True):
     @ivar stored: the number of copies here, of which the source lacks C{deleted}.
     @ivar names: of the first ones that it lacks.
     @ivar error: why the source's records cannot be listed. Then all may be deleted.
+    @ivar overwritten: the names of the first ACL objects or config entries that differ at the source.
     """
 
     subject: str = ""
@@ -33,15 +34,18 @@ class PendingDeletions(Record, frozen=True):
     deleted: int = 0
     names: tuple[str, ...] = ()
     error: str = ""
+    overwritten: tuple[str, ...] = ()
 
 
 class SourceConfirmation(Record, frozen=True):
     """
     @ivar paused: whether replication was paused before this request.
     @ivar replaces_roots: whether the mesh gets another trust domain, so that all its certificates are replaced.
+    @ivar own_losses: counts what a datacenter loses that was its own primary; empty in any other.
     """
 
     source: str = ""
     paused: bool = False
     deletions: tuple[PendingDeletions, ...] = ()
     replaces_roots: bool = False
+    own_losses: str = ""

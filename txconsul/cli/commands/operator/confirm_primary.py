@@ -31,6 +31,10 @@ def run(call: Call) -> None:
 
       The token needs operator:write and acl:write. With token replication, use one
       of the former primary; without, the management token of the new one.
+
+      Replication also pauses when a datacenter that was its own primary would
+      lose data by following another. Copy that data to the primary first. Then
+      run this command in the paused datacenter, with one of its own tokens.
     """
     call.limit_arguments(0)
     confirms, source = call.flags["yes"], call.flags["source"]
@@ -41,13 +45,21 @@ def run(call: Call) -> None:
     if not response.get("Paused"):
         call.print(f"Replication from {source} is not paused: it is the same cluster as before.")
         return
-    call.print(f"Datacenter {source} is another cluster than before. Replication from it deletes here:")
+    if losses := response.get("OwnLosses"):
+        reason = f"This datacenter was its own primary. By following {source}, it loses {losses}."
+        advice = f"Remove primary_datacenter, or copy what you need to {source} and"
+    else:
+        reason = f"Datacenter {source} is another cluster than before."
+        advice = "Restore the snapshot of that datacenter, or"
+    call.print(f"{reason} Replication from {source} deletes here:")
     for pending in response.get("Deletions") or ():
         call.print(f"  {pending['Subject']}: {_describe(pending)}")
+        if overwritten := pending.get("Overwritten"):
+            call.print(f"    It overwrites at least: {', '.join(map(go_quoted, overwritten))}")
     if response.get("ReplacesRoots"):
         call.print("The mesh gets another trust domain, and all its certificates are replaced.")
     if not confirms:
-        raise Failed("Nothing was changed. Restore the snapshot of that datacenter, or repeat this command with -yes.")
+        raise Failed(f"Nothing was changed. {advice} repeat this command with -yes.")
     call.print("Confirmed. Replication continues; acl.tokens.replication must be a token of the new cluster.")
 
 

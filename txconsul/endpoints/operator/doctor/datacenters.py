@@ -49,7 +49,7 @@ def replication_of_jobs(statuses: Sequence[JobStatus], primary: str) -> Replicat
         # Only the errors of ACL replication are quoted, since these are public in Consul too.
         errors = [plain_error(job.last_error) for job in failing if job.subject.startswith("ACL ")]
         error = ": ".join([f"it cannot copy {join_names([job.subject for job in failing])}", *errors[:1]])
-        error = "it has paused, because the primary is another cluster than before" if paused else error
+        error = "it has paused, because it would lose data; the doctor there has the details" if paused else error
         since = pack_time(min(job.failing_since for job in failing) * SECOND)
         return replace(state, state=NOT_COPYING, error=error, since=since)
     if not jobs or any(job.state != OK for job in jobs):
