@@ -100,7 +100,7 @@ class SimulatedFederation:
         dc, keys = datacenter_of(agent), agent.configuration
         keys["retry_join"] = [server.name for server in self.servers[dc] if server is not agent]
         keys |= {"primary_datacenter": self.primary, "tls": tls_configuration(DATACENTERS)["tls"]}
-        keys["ports"] = {"dns": 8600}
+        keys["ports"] = {"dns": 8600, "grpc": 8502}
         if agent.is_server:
             keys["bootstrap_expect"] = len(self.servers[dc])
             keys["retry_join_wan"] = [server.name for server in self.cluster.servers if server is not agent]

@@ -1,5 +1,6 @@
 """
-Simulates a federation of three datacenters: first a phase with faults, then one in which it must converge.
+Simulates a federation of three datacenters: first a phase with faults, then one in which it must converge. In some
+worlds, the secondaries must then work without the primary.
 
 The clients check the rules about single requests. An unexpected error in the log is a failure.
 """
@@ -14,6 +15,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from simulation.agents import TOKEN
+from simulation.datacenters.absent_primary import AbsentPrimary, can_lose_primary
 from simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
 from simulation.datacenters.faults import DatacentersFaults
 from simulation.datacenters.federation import SimulatedFederation
@@ -38,6 +40,8 @@ FAULT_SECONDS = (6.0, 18.0)
 #: The share of simulations with faults that last longer than gossip and the pauses between retries need to react.
 LONG_SHARE = 0.04
 LONG_FAULT_SECONDS = (60.0, 150.0)
+#: The share of simulations that end with an absence of the primary, if their secondaries have the tokens.
+ABSENT_PRIMARY_SHARE = 0.25
 CLIENTS = (LocalClient, RemoteClient, FailoverClient, ReplicatedWriter, MeshClient)
 
 
@@ -138,6 +142,10 @@ class DatacentersWorld:
         for check in (federation.check_federated, partial(check_replicated, federation), self._check_mesh):
             await federation.eventually("federation_converges", check, since=since)
         await check_applied_once(federation, self.sessions, self.faults.restored)
+        if rng.random() < ABSENT_PRIMARY_SHARE and can_lose_primary(federation):
+            for client in clients:
+                client.stop()
+            await AbsentPrimary(federation, rng, self.trace).run()
 
     async def _check_mesh(self) -> None:
         await check_mesh(self.federation, self.next_value())

@@ -128,7 +128,10 @@ FIELDS: dict[str, list[Fields]] = {
     "Internal.IntentionUpstreamsDestination": _UPSTREAMS,
     "Internal.PeeredUpstreams": _ONE,
     "Internal.ServiceDump": _with(
-        {}, _OF_PEER, {"nodes_only": True, "use_service_kind": True, "service_kind": "ingress-gateway"}
+        {},
+        _OF_PEER,
+        {"nodes_only": True, "use_service_kind": True, "service_kind": "ingress-gateway"},
+        {"nodes_only": True, "use_service_kind": True, "service_kind": "mesh-gateway"},
     ),
     "Internal.ServiceGateways": _each("service_kind", "terminating-gateway", "ingress-gateway", "api-gateway", **_WEB),
     "Internal.ServiceTopology": _TOPOLOGIES,

@@ -14,6 +14,7 @@ from simulation.invariants import InvariantViolated
 from simulation.seeds import simulate, simulate_all
 from tests import failed_seeds, long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
+from txconsul.agent.mesh import gateway_queries, upstreams
 from txconsul.agent.tokens import remote_token_resolver
 from txconsul.door import token_resolver
 from txconsul.endpoints import replicated_writes
@@ -41,6 +42,15 @@ class DatacentersTests(SynchronousTestCase):
     def test_seeds(self) -> None:
         """Federations with random faults."""
         self.assertHolds(seeds("datacenters", 4))
+
+    def test_absentPrimary(self) -> None:
+        """A small federation with ACLs, whose secondaries change while the primary is away."""
+        with (
+            patch.multiple(world, CLIENTS=(), ABSENT_PRIMARY_SHARE=1.0),
+            patch.multiple(faults, PROCEDURES={"nothing": 1}),
+            patch.multiple(federation, LAYOUTS=((1, 3, 1),), ACL_SHARE=1.0, TOKEN_REPLICATION_SHARE=1.0),
+        ):
+            self.assertHolds([0])
 
     @long_search
     def test_moreSeeds(self) -> None:
@@ -73,10 +83,12 @@ class DatacentersTests(SynchronousTestCase):
 class MistakeTests(PlantedErrorCase):
     """Each rule finds a planted error. The worlds have only the clients and faults that matter for it."""
 
-    def assertFinds(self, rule, clients, procedure="nothing", fault="slow_link", servers=1, **shares) -> None:
+    def assertFinds(
+        self, rule, clients, procedure="nothing", fault="slow_link", servers=1, absences=0.0, **shares
+    ) -> None:
         """One of a few worlds violates a rule. @param shares: constants of L{federation}."""
         with (
-            patch.multiple(world, CLIENTS=clients, SEEDS_PER_FEDERATION=1),
+            patch.multiple(world, CLIENTS=clients, SEEDS_PER_FEDERATION=1, ABSENT_PRIMARY_SHARE=absences),
             patch.multiple(faults, PROCEDURES={procedure: 1}, LINK_FAULTS=(fault,)),
             patch.multiple(federation, **{"LATE_SHARE": 0.0, "ACL_SHARE": 1.0, "TOKEN_REPLICATION_SHARE": 1, **shares}),
         ):
@@ -88,6 +100,16 @@ class MistakeTests(PlantedErrorCase):
         """A secondary that responds to a write before it has replicated it."""
         self.patch(replicated_writes, "WAIT_SECONDS", 0.0)
         self.assertFinds("writes_are_usable_at_once", [ReplicatedWriter])
+
+    @planted_error
+    def test_gatewaysFromPrimary(self) -> None:
+        """Sidecars that learn of mesh gateways only from federation states."""
+
+        def from_state(queries, datacenter):
+            return (gateway_queries._watch_states(queries).value or {}).get(datacenter)
+
+        self.patch(upstreams, "mesh_gateways", from_state)
+        self.assertFinds("secondaries_need_no_primary", [], absences=1.0)
 
     @planted_error
     def test_tokensFromPrimary(self) -> None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
 from txconsul.door.door_context import DoorContext
@@ -40,7 +41,7 @@ from txconsul.records.ui import (
 )
 from txconsul.state.catalog.list_rows import LazyRow
 from txconsul.state.catalog.service_summaries import STEP_CHECKS, ServiceTotals, Summaries, listing_summary, summarize
-from txconsul.state.db.watches import Key, table
+from txconsul.state.db.watches import Key, instances_of_kind, table
 from txconsul.state.db.watches import node as node_key
 from txconsul.state.mesh.exported_services import EXPORTED, services_of_peer
 from txconsul.state.mesh.topology import service_neighbours, service_topology
@@ -282,12 +283,25 @@ def neighbours(
     return index, (yield from _readable_neighbours(store, request, authorizer))
 
 
-@read("Internal.ServiceDump", ServiceDumpBody, _catalog_and_entry_keys, of_peer=True)
+def _is_for_mesh_gateways(request: ServiceDumpBody) -> bool:
+    """Return whether this is the request of proxies, which must not depend on the rest of the catalog."""
+    return request.use_service_kind and request.service_kind == "mesh-gateway" and request.nodes_only
+
+
+def _dump_keys(request: ServiceDumpBody) -> tuple[Key, ...]:
+    return (instances_of_kind(request.service_kind),) if _is_for_mesh_gateways(request) else _CATALOG_AND_ENTRY_KEYS
+
+
+@read("Internal.ServiceDump", ServiceDumpBody, _dump_keys, of_peer=True, cached_as=CachedType("service-dump"))
 def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows[InstanceDump]:
     """The instances of all services, or of those of one kind, and the services behind gateways."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
     index, entries_index = store.catalog.everything_index(), store.config_entries.index
-    instances = yield from _candidate_instances(store, authorizer, None if request.use_service_kind else row_filter)
+    if _is_for_mesh_gateways(request):
+        index = store.catalog.kind_index(request.service_kind)
+        instances = store.catalog.instances_of_kind(request.service_kind)
+    else:
+        instances = yield from _candidate_instances(store, authorizer, None if request.use_service_kind else row_filter)
     if request.use_service_kind:
         instances = [row for row in instances if row.service is not None and row.service.kind == request.service_kind]
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)

@@ -74,6 +74,7 @@ _TABLE = """
     cache.peers.* | counter | | Hits, misses and fetches of cached results of this type
     cache.prepared-query.* | counter | | Hits, misses and fetches of cached results of this type
     cache.resolved-service-config.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.service-dump.* | counter | | Hits, misses and fetches of cached results of this type
     cache.service-gateways.* | counter | | Hits, misses and fetches of cached results of this type
     cache.stored.age | gauge | | While a client agent runs on stored data: seconds since its last contact with a server
     cache.stored.bytes | gauge | | Size of what a client agent has stored for a restart without servers

@@ -235,7 +235,15 @@ class _UIServices(RecordReply):
         return replace(response, value=(yield from summaries.rows(lists.get(b"Gateways", ()))))
 
 
-SERVICE_DUMP = RecordReply(InstanceDump)
+class _ServiceDump(RecordReply):
+    """Leaves the time of the last contact out of the value, where the agent cache would take it for a change."""
+
+    def _with_metadata(self, value: InstanceDump) -> ReadResponse[InstanceDump]:
+        response: ReadResponse[InstanceDump] = super()._with_metadata(value)
+        return replace(response, value=replace(value, last_contact=0))
+
+
+SERVICE_DUMP = _ServiceDump(InstanceDump)
 UI_SERVICES = _UIServices(InstanceDump)
 
 _NEIGHBOURS = Shape(Kind.RECORD, ServiceNeighbours, False)

@@ -178,12 +178,6 @@ DIFFERENCES = [
         "Catalog.ListServices",
         "It also needs node:read, like the query for the instances of each name that follows",
     ),
-    (
-        "proxies",
-        "Catalog.ListDatacenters Internal.ServiceDump",
-        "",
-        "The federation states have the gateways of all datacenters, also while one cannot be reached",
-    ),
 ]
 
 
@@ -282,6 +276,7 @@ class CalledMethodTests(GRPCTestCase):
     def test_proxies(self) -> None:
         for kind, name, fields in (
             ("service-defaults", "outside", {"Destination": {"Addresses": ["192.0.2.7"], "Port": 80}}),
+            ("service-resolver", "far", {"Redirect": {"Service": "db", "Peer": "east"}}),
             ("service-intentions", "outside", {"Sources": [{"Name": "web", "Action": "allow"}]}),
             ("terminating-gateway", "terminating-gateway", {"Services": [{"Name": "outside"}, {"Name": "db"}]}),
             ("ingress-gateway", "ingress-gateway", {"Listeners": [{"Port": 80, "Services": [{"Name": "db"}]}]}),
@@ -292,6 +287,7 @@ class CalledMethodTests(GRPCTestCase):
             {"DestinationName": "db", "LocalBindPort": 1},
             {"DestinationName": "web", "DestinationType": "prepared_query", "LocalBindPort": 2},
             {"DestinationName": "db", "DestinationPeer": "east", "LocalBindPort": 3},
+            {"DestinationName": "far", "LocalBindPort": 4, "MeshGateway": {"Mode": "local"}},
         ]
         proxy = {"DestinationServiceName": "web", "Mode": "transparent", "Upstreams": upstreams}
         self.called()

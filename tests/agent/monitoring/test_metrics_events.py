@@ -200,7 +200,7 @@ class RequestTests(MetricsTestCase):
     @changes(
         "cache.config-entry.* cache.config-entries.* cache.resolved-service-config.* cache.gateway-services.*",
         "cache.federation-state-list-mesh-gateways.* cache.exported-peered-services.*",
-        "cache.peer-trust-bundle.* cache.trust-bundles.* cache.peers.*",
+        "cache.peer-trust-bundle.* cache.trust-bundles.* cache.peers.* cache.service-dump.*",
     )
     def test_cacheOfProxies(self) -> None:
         """A client agent caches the other queries of proxies and gateways."""
@@ -211,6 +211,7 @@ class RequestTests(MetricsTestCase):
             ("Catalog.GatewayServices", {"service_name": "ingress"}),
             ("FederationState.ListMeshGateways", {}),
             ("Internal.ExportedPeeredServices", {}),
+            ("Internal.ServiceDump", {}),
             ("Peering.TrustBundleRead", {"name": "other"}),
             ("Peering.TrustBundleListByService", {"service_name": "web"}),
             ("Peering.List", {}),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from math import inf
 from typing import Generic, TypeVar
 
 from twisted.internet.interfaces import IReactorTime
@@ -27,12 +28,15 @@ class BlockingWatch(Generic[T]):
     @ivar value: the latest result; None before the first response, while the token has no permission, and after a
         stored one has become too old.
     @ivar error: why the latest attempt failed; None if it did not.
+    @ivar changed_at: when a server last sent another result. One that the cache has kept for an outage does not count.
     """
 
     def __init__(self, query: Query[T], changed: Callable[[], object], clock: IReactorTime) -> None:
         """@param changed: called when the value has changed, and when the query starts or ceases to fail."""
         self.value: T | None = None
         self.error: TxconsulError | None = None
+        self.changed_at = -inf
+        self._clock = clock
         self._query = query
         self._changed = changed
         self._following = follow(self._update, clock, RETRY, job=None, failed=self._record_failure)
@@ -45,9 +49,12 @@ class BlockingWatch(Generic[T]):
         result = self._query(index)
         response = result if isinstance(result, ReadResponse) else await result
         # The agent's cache also responds during an outage, and says so by the age.
-        is_outage = response.cached is not None and response.cached.age > 0 and self.value is not None
-        error = self.error if is_outage else None
-        if error is not self.error or response.value != self.value:
+        is_outage = response.cached is not None and response.cached.age > 0
+        error = self.error if is_outage and self.value is not None else None
+        is_changed = response.value != self.value
+        if is_changed and not is_outage:
+            self.changed_at = self._clock.seconds()
+        if is_changed or error is not self.error:
             self.value, self.error = response.value, error
             self._changed()
         return response.index

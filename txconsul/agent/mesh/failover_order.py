@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from txconsul.agent.mesh.gateway_queries import mesh_gateways
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import mesh_gateways, service_instances
+from txconsul.agent.mesh.service_queries import service_instances
 from txconsul.records.config_entry.locality import ORDER_BY_LOCALITY
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryTarget
 from txconsul.xds.builders.locality import first_locality, locality_of, order_by_region
@@ -27,5 +28,5 @@ def _regions(queries: Queries, target: DiscoveryTarget) -> set[str]:
         return {first_locality(target.locality).region}
     nodes = service_instances(queries, target.service, target.subset, target.datacenter).nodes
     if not nodes and target.mesh_gateway.mode in ("local", "remote"):
-        nodes = mesh_gateways(queries).get(target.datacenter, ())
+        nodes = mesh_gateways(queries, target.datacenter) or ()
     return {locality_of(instance).region for instance in nodes}

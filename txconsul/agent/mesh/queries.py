@@ -40,12 +40,14 @@ class SharedWatch(BlockingWatch[T]):
     @ivar name: for the log.
     @ivar version: counts the changes of its value and error; 0 while it has neither.
     @ivar subscribers: called at each of these changes.
+    @ivar is_awaited: whether an update waits a moment for its first result.
     """
 
     def __init__(self, key: Hashable, name: str, query: Query[T], clock: IReactorTime) -> None:
         self.key = key
         self.name = name
         self.version = 0
+        self.is_awaited = True
         self.subscribers: dict[Callable[[], object], None] = {}
         super().__init__(query, self._notify, clock)
 
@@ -157,12 +159,18 @@ class Queries:
         @param key: tells apart the queries with one name.
         @raise PermissionDenied: if it is C{required}.
         """
-        watch = self._watches.subscribe((self.token, name, key), name, query, self._changed)
-        self._subscribed.add(watch)
-        self._used.setdefault(watch, watch.version)
+        watch = self.watch(name, query, key)
         if required and isinstance(watch.error, PermissionDenied):
             raise watch.error.with_traceback(None)
         return watch.value
+
+    def watch(self, name: str, query: Query[T], key: Hashable = None, *, is_awaited: bool = True) -> SharedWatch[T]:
+        """Use a query in this update, and return it with its result and its error; see L{result}."""
+        watch = self._watches.subscribe((self.token, name, key), name, query, self._changed)
+        watch.is_awaited = is_awaited
+        self._subscribed.add(watch)
+        self._used.setdefault(watch, watch.version)
+        return watch
 
     def blocking(
         self, method: Method[Request, ReadResponse[T]], request: Request
@@ -231,8 +239,10 @@ class Queries:
             self.locality, self._earlier = locality, {}
 
     def was_pending(self) -> bool:
-        """Whether a query had neither a result nor an error when this update used it."""
-        return any(not version and watch not in self._overdue for watch, version in self._used.items())
+        """Whether an awaited query had neither a result nor an error when this update used it."""
+        return any(
+            not version and watch.is_awaited and watch not in self._overdue for watch, version in self._used.items()
+        )
 
     def stop_waiting(self) -> None:
         """Count the pending queries as failed. They continue."""

@@ -10,10 +10,9 @@ from msgspec.structs import replace
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads
-from txconsul.endpoints.mesh import config_entries, federation, gateways
+from txconsul.endpoints.mesh import config_entries, gateways
 from txconsul.endpoints.mesh.intentions import match as match_intentions
-from txconsul.records.catalog.nodes import CheckServiceNode
-from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryQuery
@@ -80,17 +79,6 @@ def config_entry(queries: Queries, type_: type[Entry], name: str, *, required: b
 def jwt_providers(queries: Queries, intentions: Sequence[Intention] | None) -> JWTProviders:
     """The providers that intentions name. An unknown one accepts no token, and holds back nothing else."""
     return {name: config_entry(queries, JWTProviderConfigEntry, name) for name in provider_names(intentions or ())}
-
-
-def mesh_gateways(queries: Queries) -> dict[str, list[CheckServiceNode]]:
-    """The mesh gateways of all datacenters, by datacenter."""
-    return known_mesh_gateways(queries) or {}
-
-
-def known_mesh_gateways(queries: Queries) -> dict[str, list[CheckServiceNode]] | None:
-    """Return the same as L{mesh_gateways}, but None while they are unknown."""
-    request = DCSpecificRequest(datacenter=queries.datacenter)
-    return queries.read("the mesh gateways", federation.mesh_gateways, request)
 
 
 def gateway_services(queries: Queries, gateway: str) -> Sequence[GatewayService]:

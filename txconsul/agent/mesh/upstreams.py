@@ -5,10 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from txconsul.agent.mesh.failover_order import failover_orders
+from txconsul.agent.mesh.gateway_queries import lacks_mesh_gateways, mesh_gateways
 from txconsul.agent.mesh.peer_queries import imported_instances, peer_trust
 from txconsul.agent.mesh.prepared_queries import query_upstream
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import known_instances, known_mesh_gateways, service_instances
+from txconsul.agent.mesh.service_queries import known_instances, service_instances
 from txconsul.endpoints.mesh import discovery_chain
 from txconsul.errors import NoPathToDatacenter
 from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
@@ -128,11 +129,13 @@ def _gateways(queries: Queries, datacenter: str, behind: Instances | None, last:
 
     @param last: the datacenter of the last gateway on the way; empty for a peer's.
     """
-    gateways = known_mesh_gateways(queries)
-    missing = [name for name in (datacenter, last) if name and gateways is not None and not gateways.get(name)]
+    gateways = mesh_gateways(queries, datacenter)
+    missing = datacenter if gateways == () else ""
+    if not missing and last and lacks_mesh_gateways(queries, last):
+        missing = last
     return Instances(
-        nodes=(gateways or {}).get(datacenter, ()),
-        missing_gateway=missing[0] if missing else "",
+        nodes=gateways or (),
+        missing_gateway=missing,
         use_wan=datacenter != queries.datacenter,
         lead_nowhere=behind is not None and not behind.has_healthy,
     )

@@ -30,6 +30,7 @@ from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import TimeSlicer
+from txconsul.endpoints import ui
 from txconsul.endpoints.catalog import query_execution, reads
 from txconsul.endpoints.mesh import federation, intentions
 from txconsul.records.catalog.nodes import instance_key
@@ -45,7 +46,7 @@ NATIVE_RESPONSES_MAX = 100
 
 #: The kinds of items: for the mesh, and for DNS.
 MESH, DNS = "response", "dns"
-#: The methods that return instances, which change often and deny nothing.
+#: The methods that return instances or datacenters, which change often and deny nothing.
 _INSTANCES = frozenset(
     method.name
     for method in (
@@ -54,6 +55,8 @@ _INSTANCES = frozenset(
         reads.node_services,
         query_execution.execute,
         federation.mesh_gateways,
+        ui.service_dump,
+        reads.datacenters,
     )
 )
 
@@ -277,6 +280,8 @@ class StoredResponses:
         @param is_token_gone: whether the request's ACL token no longer exists. If so, all its responses are deleted.
         """
         self._dropped.discard(key)
+        # Mesh gateways send this read to every datacenter, also to one that has not replicated their token.
+        is_token_gone = is_token_gone and key[0] != ui.service_dump.name
         return self.delete_token(key[2]) if is_token_gone and key[2] else self._delete([item_key(key)])
 
     def delete_token(self, secret: str) -> Deferred[None]:

@@ -126,6 +126,12 @@ class Catalog:
         """@return: C{(index, {name: tags})}: all services with all tags of their instances."""
         return self.services_index(), self._tables.service_tags.all()
 
+    def kind_index(self, kind: str) -> int:
+        """Return the index of L{instances_of_kind}. An instance that changes its kind raises only indexes of names."""
+        tables = self._tables
+        names = (tables.services.rows[key].service for key in tables.services_by_kind.keys(kind))
+        return tables.index(*kind_indexes(kind), f"kind_service_names.{kind}", *map(service_index, names))
+
     def instances_of_kind(self, kind: str) -> list[CheckServiceNode]:
         """All gateways of a kind, with their nodes and checks."""
         return self._instances.all(self._tables.services_by_kind.keys(kind))

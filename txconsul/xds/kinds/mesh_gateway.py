@@ -32,7 +32,7 @@ class MeshGateway(ConfigSnapshot, frozen=True):
     The state of a mesh gateway.
 
     @ivar services: those of its datacenter that have instances in the mesh.
-    @ivar gateways: the mesh gateways of all datacenters, by datacenter.
+    @ivar gateways: the mesh gateways of the other datacenters, by datacenter.
     @ivar limits: the thresholds of circuit breakers for all clusters, by Envoy's names.
     @ivar exposed: the servers of its datacenter; None unless it carries WAN federation.
     """

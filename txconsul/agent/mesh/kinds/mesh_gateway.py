@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
+from txconsul.agent.mesh.gateway_queries import remote_mesh_gateways
 from txconsul.agent.mesh.kinds.mesh_gateway_peering import collect_peering
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import (
-    config_entry,
-    mesh_gateways,
-    service_instances,
-    service_subsets,
-)
+from txconsul.agent.mesh.service_queries import config_entry, service_instances, service_subsets
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -44,7 +40,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[MeshGateway]:
     return MeshGateway(
         proxy=proxy,
         services=services,
-        gateways=mesh_gateways(queries),
+        gateways=remote_mesh_gateways(queries),
         peering=(yield from collect_peering(queries, proxy, limits)),
         limits=limits,
         exposed=_servers(queries) if exposes_servers(proxy.service) else None,
