@@ -117,7 +117,7 @@ class CopyFinder:
 
         # Ping the addresses that have used another member's name or node ID, and see whether several respond.
         found = [self._results.get(name, partial(self._ask, name)).addCallback(add, name) for name in [*self._claims]]
-        return gatherResults(found)
+        return gatherResults(found, consumeErrors=True)
 
     def _ask(self, name: str) -> Deferred[list[str]]:
         """Return one address for each agent that responds as a member."""
@@ -135,7 +135,8 @@ class CopyFinder:
                 self._claims.pop(name, None)
             return sorted(join_address(host_of(addr), port) for addr, port in set(filter(None, located)))
 
-        return gatherResults([self._pool.locate(*claim, PING_SECONDS) for claim in asked]).addCallback(on_responses)
+        pings = [self._pool.locate(*claim, PING_SECONDS) for claim in asked]
+        return gatherResults(pings, consumeErrors=True).addCallback(on_responses)
 
     def _has_own_id(self, claim: _Claim, member: Member | None) -> bool:
         """Whether a claim is of another member that no longer has the node ID of C{member}."""

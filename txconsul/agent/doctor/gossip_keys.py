@@ -186,4 +186,4 @@ class PingedMembers:
         # Gossip shows a failed server as left once autopilot has removed it, so members.failed may lack it.
         names = dict.fromkeys([*servers, *islice(reversed(members.failed), PINGED_MAX)])
         failed = map(members.get, islice(names, PINGED_MAX))
-        return gatherResults([ping(member) for member in failed if member is not None])
+        return gatherResults([ping(member) for member in failed if member is not None], consumeErrors=True)

@@ -54,7 +54,7 @@ async def find_obstacle(pools: Pools) -> str:
     targets = [(member.address, member.name) for member in failed]
     targets += [(address, "") for address in reversed(pool.refused_by) if address not in members]
     pings = [pool.ping(address, name, PING_SECONDS) for address, name in targets[:_SERVERS_MAX]]
-    return obstacle_in(await gatherResults(pings))
+    return obstacle_in(await gatherResults(pings, consumeErrors=True))
 
 
 async def _has_wrong_address(pool: GossipPool) -> bool:
@@ -69,7 +69,7 @@ async def _has_wrong_address(pool: GossipPool) -> bool:
     members, responded = list(islice(living, _SERVERS_MAX)), set[Address]()
     pool.do(lambda node, now: node.ping_members(members, now + PING_SECONDS + _PACKET_SECONDS, responded, now))
     targets = [(core.swim.me.address, core.name), *[(member.address, member.name) for member in members]]
-    own, *others = await gatherResults([pool.locate(*target, PING_SECONDS) for target in targets])
+    own, *others = await gatherResults([pool.locate(*target, PING_SECONDS) for target in targets], consumeErrors=True)
     if own is not None or not any(others):
         return False
     await deferLater(pool.clock, _PACKET_SECONDS)
