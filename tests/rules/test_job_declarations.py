@@ -25,7 +25,8 @@ LOOPS_WITHOUT_JOB = {
     "its result is the status of a check": "agent.checks agent.external_checks.external_check agent.local.first_runs",
     "it works for a request or a stream, which gets its errors": """
         agent.doctor agent.grpc_services agent.introspection.profiles agent.listeners agent.mesh.blocking_watch
-        agent.mesh.peer_queries agent.mesh.prepared_queries agent.mesh.update_rate agent.mesh.xds_stream agent.requests
+        agent.mesh.gateway_queries agent.mesh.peer_queries agent.mesh.prepared_queries agent.mesh.update_rate
+        agent.mesh.xds_stream agent.requests
         agent.server.native_tls agent.streaming agent.tokens consensus.applier consensus.leadership_transfer
         consensus.proposals leader.mesh.concurrency_limit leader.mesh.leaf_signing leader.peering.tokens
         leader.secure.redemption providers.kubernetes providers.oidc.exchange_queue
