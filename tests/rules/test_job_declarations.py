@@ -87,7 +87,7 @@ class DeclarationTests(SynchronousTestCase):
 
     def test_kinds(self) -> None:
         """The table has exactly the kinds that are used."""
-        used = {name for source in sources().values() for name in re.findall(r'\b(?:_\w+)?Job\("(\w+)"', source)}
+        used = {name for source in sources().values() for name in re.findall(r'\bJob\("(\w+)"', source)}
         self.assertEqual(used, set(KINDS))
 
     def test_documented(self) -> None:

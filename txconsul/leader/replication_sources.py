@@ -38,7 +38,6 @@ from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
-from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.replication_sources import PendingDeletions, SourceConfirmation
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -67,18 +66,6 @@ def _write(server: ServerContext, key: str, value: str | None) -> Deferred[objec
     return server.propose(Command.SYSTEM_METADATA, request)
 
 
-class _SourceJob(Job):
-    """Fails while replication is paused. @ivar is_first: this datacenter was its own primary, so no restore helps."""
-
-    is_first = False
-
-    def status(self, offset: float) -> JobStatus:
-        status = super().status(offset)
-        if self.is_first:
-            return msgspec.structs.replace(status, title="First replication from the primary", action=_FIRST_ACTION)
-        return status
-
-
 class VerifiedSource(ReplicationSource):
     """
     A datacenter whose responses are only applied while it is the known cluster.
@@ -98,7 +85,7 @@ class VerifiedSource(ReplicationSource):
         self.key = f"{IDENTITY_KEYS}{'primary' if self._is_primary else 'keys'}/{datacenter}"
         self.replications: list[Replication] = []
         self.token = ""
-        self.job = _SourceJob("replication_source", server.clock.seconds, datacenter)
+        self.job = Job("replication_source", server.clock.seconds, datacenter)
         self._writing = DeferredLock()
         self._is_following = False
         self._last_seen = ClusterIdentity()
@@ -256,12 +243,10 @@ class VerifiedSource(ReplicationSource):
 
     def _pause(self, losses: str) -> None:
         """Report the pause. Anybody may read C{problem}, so only the log and the job have the losses."""
-        here, self.job.is_first = self._server.status.datacenter, self._is_first()
-        if self.job.is_first:
-            reason, advice = (
-                f"{here} was its own primary and has not accepted {self.datacenter}",
-                f". {_FIRST_ACTION}",
-            )
+        here = self._server.status.datacenter
+        if self._is_first():
+            reason, advice = f"{here} was its own primary and has not accepted {self.datacenter}", f". {_FIRST_ACTION}"
+            self.job.advice = _FIRST_ACTION
         else:
             reason, advice = f"{self.datacenter} is another cluster than before", f": {self._remedy()}"
         cause = f"datacenter {reason}, so replication is paused. {here} would lose {losses}"

@@ -78,7 +78,7 @@ KINDS = {
     "replication": JobKind(REPLICATION, "Replication from the primary datacenter", _PRIMARY, time_limit=900),
     "replication_source": JobKind(
         REPLICATION,
-        "Replication from the same cluster as before",
+        "Replication from a known cluster",
         "Restore that datacenter from its snapshot. Or accept the loss of its data, in this datacenter: txconsul"
         " operator datacenter confirm-primary (with -source if it is not the primary).",
         failures_max=1,

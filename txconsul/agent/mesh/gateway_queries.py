@@ -8,12 +8,13 @@ primary, but also arrives while the catalog cannot be read, for example because 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.queries import Queries, SharedWatch
 from txconsul.agent.requests.stored_entries import as_response
+from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import ui
 from txconsul.endpoints.catalog import reads
@@ -105,13 +106,14 @@ def _watch_catalog(queries: Queries, datacenter: str) -> SharedWatch[_Listing]:
 
 def _datacenters(queries: Queries) -> frozenset[str]:
     """Return the datacenters in the WAN pool. One may get its first gateway while the primary is away."""
-    send = queries.blocking(reads.datacenters, DCSpecificRequest(datacenter=queries.datacenter))  # type: ignore[arg-type]
+    method: Method[DCSpecificRequest, Any] = reads.datacenters  # only the agent cache adds an index to its result
+    send = queries.blocking(method, DCSpecificRequest(datacenter=queries.datacenter))
     clock = queries.sources.clock
 
     async def poll(count: int) -> ReadResponse[frozenset[str]]:
         if count:
             await deferLater(clock, POLL_SECONDS)
-        response: ReadResponse = as_response(await send(0))  # only the agent cache adds an index
+        response: ReadResponse = as_response(await send(0))
         return ReadResponse(count + 1, frozenset(response.value))
 
     return queries.result("the list of datacenters", poll) or frozenset()
