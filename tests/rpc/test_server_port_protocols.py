@@ -150,7 +150,7 @@ class ServerPortTests(SynchronousTestCase):
     def inside(self, tls: _TLS) -> tuple[Any, _Secure]:
         """Return a new connection inside TLS."""
         self.port.tls = tls
-        protocol, transport = ServerPortConnection(self.port, "", FirstByte.TLS), _Secure()
+        protocol, transport = ServerPortConnection(self.port, "", FirstByte.TLS, is_wan_port=False), _Secure()
         protocol.makeConnection(transport)
         return protocol, transport
 

@@ -16,6 +16,7 @@ from txconsul.interfaces.network import (
     IQueuedDatagramTransport,
     ISecureNetwork,
     IServerNetwork,
+    ISinglePortNetwork,
     ITransportProvider,
 )
 from txconsul.interfaces.raft import IRaftTransport, ISnapshotReceiver, IStateMachine
@@ -52,6 +53,7 @@ __all__ = [
     "IReservingLogStore",
     "ISecureNetwork",
     "IServerNetwork",
+    "ISinglePortNetwork",
     "ISnapshotReceiver",
     "ISnapshotSink",
     "ISnapshotStore",

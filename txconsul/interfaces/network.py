@@ -77,6 +77,16 @@ class ISecureNetwork(INetwork):
     """
 
 
+class ISinglePortNetwork(INetwork):
+    """
+    A network for WAN gossip whose port also accepts the calls of other datacenters, so that the link C{wan} carries all
+    that crosses datacenters. It has no further methods, and no effect on other links.
+
+    The server announces its WAN gossip port for calls. So C{listen} must accept the connections of the transport's
+    network for calls. They need flow control, and stay open for as long as they are used.
+    """
+
+
 class IQueuedDatagramTransport(Interface):
     """
     Optional, for the C{transport} that L{INetwork.datagrams} gives to its receiver: datagrams travel over connections,

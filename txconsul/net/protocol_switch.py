@@ -29,7 +29,9 @@ class ProtocolSwitch(Protocol):
         @param rest: data that was already received for the other protocol.
         """
         self.inner = inner
-        self.dataReceived = inner.dataReceived  # type: ignore[method-assign]
+        # Another switch replaces its method when it hands over in turn, so that one is looked up each time.
+        receive = (lambda data: inner.dataReceived(data)) if isinstance(inner, ProtocolSwitch) else inner.dataReceived
+        self.dataReceived = receive  # type: ignore[method-assign]
         inner.makeConnection(self.transport)
         if rest:
             inner.dataReceived(rest)

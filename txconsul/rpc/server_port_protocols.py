@@ -68,6 +68,8 @@ ALPN_NAMES = {
 Maker = Callable[[IAddress], IProtocol | None]
 #: Protocols that are only for servers.
 _SERVERS_ONLY = (FirstByte.RAFT, FirstByte.RAFT_FORWARDING)
+#: Protocols that never cross datacenters: Raft, and the requests of client agents for their first certificate.
+_OWN_DATACENTER_ONLY = (*_SERVERS_ONLY, FirstByte.TLS_INSECURE)
 
 
 class PortTLS(Interface):
@@ -145,13 +147,17 @@ class ServerPort(Factory):
         self._by_client: Counter[str] = Counter()
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:
+        return self.accept(addr, is_wan_port=False)
+
+    def accept(self, addr: IAddress | None, *, is_wan_port: bool) -> Protocol | None:
+        """Return the protocol for a connection to this port or to the WAN gossip port; None if it is refused."""
         client = getattr(addr, "host", "")
         if client and 0 < self.connections_per_client_max <= self._by_client[client]:
             self.warnings.warn(client, "too many connections from one address: refused peer={peer}", peer=client)
             self._refusals.refused(client, self.connections_per_client_max)
             return None
         self._refusals.accepted(client)
-        return ServerPortConnection(self, client)
+        return ServerPortConnection(self, client, is_wan_port=is_wan_port)
 
     def close_anonymous_connections(self) -> None:
         """
@@ -203,11 +209,15 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
     @ivar client: the address that its number is limited for; empty for none.
     """
 
-    def __init__(self, port: ServerPort, client: str, inside: FirstByte | None = None) -> None:
-        """@param inside: the kind of TLS around this connection."""
+    def __init__(self, port: ServerPort, client: str, inside: FirstByte | None = None, *, is_wan_port: bool) -> None:
+        """
+        @param inside: the kind of TLS around this connection.
+        @param is_wan_port: whether it has arrived at the WAN gossip port.
+        """
         self.client = client
         self._port = port
         self._inside = inside
+        self._is_wan_port = is_wan_port
         self.callLater = port.clock.callLater  # type: ignore[assignment, method-assign]
 
     def connectionMade(self) -> None:
@@ -255,6 +265,8 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
     def _protocol(self, kind: int) -> IProtocol | None:
         """Return the protocol for a first byte; None if it is refused."""
         tls = self._port.tls
+        if self._is_wan_port and kind in _OWN_DATACENTER_ONLY:
+            return self._refuse(kind, "{peer} asks for {name} at the WAN port: closed", name=FirstByte(kind).name)
         if kind in (FirstByte.TLS, FirstByte.TLS_INSECURE):
             return self._start_tls(FirstByte(kind))
         if kind == FirstByte.SETUP:
@@ -284,8 +296,9 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
         options = tls.incoming if kind is FirstByte.TLS else tls.insecure
         if options is None:
             return self._refuse(kind, "{peer} asks for TLS, for which there is no certificate: closed")
-        handshakes = None if self.client in port.server_hosts else port.handshakes
-        return TLSTransport(options, ServerPortConnection(port, "", kind), is_client=False, handshakes=handshakes)
+        handshakes = None if self.client in port.server_hosts and not self._is_wan_port else port.handshakes
+        inner = ServerPortConnection(port, "", kind, is_wan_port=self._is_wan_port)
+        return TLSTransport(options, inner, is_client=False, handshakes=handshakes)
 
     def _refuse(self, subject: object, text: str, **values: object) -> IProtocol | None:
         """Log why the connection gets no protocol, and return None."""

@@ -17,7 +17,7 @@ from txconsul.metrics.entrances import Entrance
 from txconsul.net.connection_limit import ConnectionLimit, LimitedFactory, connections_allowed
 
 #: Half of the connections are reserved for the enabled ports, in these shares. Any port may use the other half.
-SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "gRPC": 4, "gRPC with TLS": 4, "DNS": 2, "gossip": 2}
+SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "WAN": 12, "gRPC": 4, "gRPC with TLS": 4, "DNS": 2, "gossip": 2}
 #: So many connections may be accepted in place of closed ones, whose files are free only at the end of the turn.
 REPLACING_MAX = 64
 
@@ -48,16 +48,17 @@ class LimitedNetwork:
         self.reserves: list[tuple[IProtocolFactory, IProtocolFactory]] = []
         # The factory for which a transport is opening a port now. Copies share this list.
         self._opening: list[LimitedFactory] = []
-        self._limits = {
-            name: ConnectionLimit(
-                name,
-                self.clock,
-                TOO_MANY_CONNECTIONS if name == "HTTP" else b"",
-                has_spare=partial(self._make_room, name),
-                entrance=entrance,
-            )
-            for name in {*self._names.values(), "gossip"}
-        }
+        self._entrance = entrance
+        self._limits = {name: self._new_limit(name) for name in {*self._names.values(), "gossip"}}
+
+    def _new_limit(self, name: str) -> ConnectionLimit:
+        refusal, has_spare = TOO_MANY_CONNECTIONS if name == "HTTP" else b"", partial(self._make_room, name)
+        return ConnectionLimit(name, self.clock, refusal, has_spare=has_spare, entrance=self._entrance)
+
+    def add_wan_share(self, description: str) -> None:
+        """Give a WAN gossip port that also serves calls a share of its own. Call this before L{divide}."""
+        self._names[description] = "WAN"
+        self._limits["WAN"] = self._new_limit("WAN")
 
     def divide(self, files: int) -> None:
         """Set the limits; until then, no connection is accepted. @param files: the process's limit of open files."""

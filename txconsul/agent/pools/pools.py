@@ -112,6 +112,7 @@ class Pools(ReportingMultiService):
         *,
         lan_network: INetwork | None = None,
         wan_network: INetwork | None = None,
+        wan_port_serves_calls: bool = False,
         failed: Callable[[Failure], object],
         random: Random,
         entropy: Callable[[int], bytes] = os.urandom,
@@ -127,6 +128,7 @@ class Pools(ReportingMultiService):
         @param node_id: the node's UUID.
         @param build: the versions that the agent announces.
         @param network: resolves names. It also carries each pool that has no C{lan_network} or C{wan_network}.
+        @param wan_port_serves_calls: tell other datacenters to call the WAN gossip port, not the server port.
         @param failed: called once if a pool cannot be opened.
         @param entropy: returns random bytes, for nonces.
         @param directory: for snapshots and keys; empty for none.
@@ -186,6 +188,9 @@ class Pools(ReportingMultiService):
             and configuration.serf_wan_advertise is not None
         ):
             sources = [block["source_datacenter"].lower() for block in configuration.kv_replication]
+            wan_tags = server_tags(configuration, node_id, build, wan=True)
+            if wan_port_serves_calls:
+                wan_tags["port"] = str(configuration.serf_wan_advertise.port)
             self.wan = self._pool(
                 wan_network or network,
                 wan_name_of(configuration.node_name, configuration.datacenter),
@@ -196,11 +201,12 @@ class Pools(ReportingMultiService):
                     _settings(configuration.gossip_wan, WAN, configuration.reconnect_timeout_wan),
                     reconnect_interval=WAN_RECONNECT_INTERVAL,
                 ),
-                tags=server_tags(configuration, node_id, build, wan=True),
+                tags=wan_tags,
                 refuse=self.wan_rules.refuse,
                 rejoining=OwnFederation(configuration.datacenter, [configuration.primary_datacenter, *sources]),
                 allowed=configuration.serf_wan_allowed_cidrs,
-                compress=True,  # bandwidth between datacenters is expensive, and there are few members
+                # Bandwidth between datacenters is expensive, and there are few members. SinglePort relies on it too.
+                compress=True,
             )
             self.listen(MemberLog(self.wan, "WAN").on_event)
             self._flooding = FloodJoin(self.lan, self.wan, configuration.datacenter, network.clock)

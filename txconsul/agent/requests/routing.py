@@ -14,7 +14,6 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.recent_user_events import is_new_leader
-from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.requests.leader_checks import LeaderChecks
 from txconsul.agent.requests.long_replies import LongReplies
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -98,11 +97,7 @@ class Routing(Service):
         self._configuration = configuration
         self._pools = pools
         self._clock = network.clock
-        own = (
-            (configuration.node_name, wan_name_of(configuration.node_name, configuration.datacenter))
-            if configuration.server
-            else ()
-        )
+        own = (configuration.node_name,) if configuration.server else ()
         self.router = Router(configuration.datacenter, random, own, network.clock.seconds)
         self.calls = ConnectionPool(
             network.clock,
@@ -267,15 +262,15 @@ class Routing(Service):
 
     def _on_wan_server(self, server: ServerParts, kind: EventKind) -> None:
         """A server of another datacenter that is reported as failed may be reachable from here, so it is pinged."""
-        is_remote = server.datacenter != self._configuration.datacenter
+        if server.datacenter == self._configuration.datacenter:
+            return  # its port in the WAN pool may be only for other datacenters
         if kind is EventKind.FAILED:
             self.router.failed(server)
-            if is_remote and self.router.find(server.datacenter, server.address) is not None:
+            if self.router.find(server.datacenter, server.address) is not None:
                 self._monitor.probe(server)
         else:
             self.router.wan_changed(server, kind not in _GONE, self._clock.seconds())
-            if is_remote:
-                self._resume_waiting()
+            self._resume_waiting()
 
 
 def _peer_of(server: ServerParts) -> Peer:

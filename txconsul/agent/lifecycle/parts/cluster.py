@@ -17,11 +17,13 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
 from txconsul.agent.requests.routing import Routing
+from txconsul.interfaces import ISinglePortNetwork
 from txconsul.rpc.dialer import Dialer
 
 if TYPE_CHECKING:
     from txconsul.agent.checks.programs import Start
     from txconsul.agent.server.gateway_federation import GatewayFederation
+    from txconsul.agent.server.wan_port import SinglePort
     from txconsul.state.store import Store
 
 
@@ -30,6 +32,7 @@ class ClusterParts:
     The agent as a member of its cluster.
 
     @ivar join_sources: where to search for servers, in addition to C{retry_join}.
+    @ivar single_port: the WAN gossip port if it also serves calls; otherwise None.
     """
 
     def __init__(self, basic: BasicParts) -> None:
@@ -44,13 +47,20 @@ class ClusterParts:
             configuration, basic.network, self.tls, basic.metrics, wan_servers.server_at, self.gateways_to
         )
         self.links = links = Links(*map(basic.network.with_same_limits, unlimited))
+        self.single_port: SinglePort | None = None
+        if configuration.serf_wan_bind is not None and ISinglePortNetwork.providedBy(unlimited.wan_gossip):
+            from txconsul.agent.server import wan_port
+
+            basic.network.add_wan_share(configuration.serf_wan_bind.endpoint())
+            self.single_port = wan_port.SinglePort(links.wan_gossip, configuration.serf_wan_allowed_cidrs)
 
         self.pools = pools = Pools(
             configuration,
             stores.node_id,
             basic.network,
             lan_network=links.lan,
-            wan_network=links.wan_gossip,
+            wan_network=self.single_port or links.wan_gossip,
+            wan_port_serves_calls=self.single_port is not None,
             failed=basic.failed,
             random=environment.fork_random(),
             entropy=environment.random.randbytes,

@@ -214,6 +214,8 @@ class RequestParts:
             guards=_server_guards(basic, cluster),
             is_founding=basic.secured is not None and basic.secured.founding is not None,
         )
+        if cluster.single_port is not None:
+            cluster.single_port.server = delegate.port
         self.server = server = delegate.server
         cluster.routing.forwarder.leader_address = lambda: server.consensus.leader_address
         basic.cache_budget.count_instances = lambda: len(server.store.tables.services.rows)
