@@ -111,7 +111,17 @@ nav:
       - docs/client-features.md
       - docs/web-applications.md
       - docs/testing.md
-      - docs/extending.md
+      - Extending:
+          - Overview: docs/extending.md
+          - docs/extending/transports.md
+          - docs/extending/stores.md
+          - docs/extending/auth-methods.md
+          - docs/extending/ca.md
+          - docs/extending/metric-sinks.md
+          - docs/extending/checks.md
+          - docs/extending/addresses.md
+          - docs/extending/embedding.md
+          - docs/extending/gossip.md
       - API reference: api/index.html
   - About:
       - docs/compatibility.md

@@ -1,4 +1,4 @@
-"""The examples and the public names of docs/extending.md."""
+"""The public names of docs/extending.md, and the examples of the pages in docs/extending."""
 
 import re
 from collections.abc import Iterator
@@ -7,11 +7,12 @@ from importlib import import_module
 from tests import ROOT
 
 PAGE = ROOT / "docs" / "extending.md"
+PAGES = ROOT / "docs" / "extending"
 
 
-def examples(heading: str) -> list[str]:
-    """The code in docs/extending.md, from a heading on."""
-    text = PAGE.read_text().partition(f"## {heading}\n")[2]
+def examples(page: str) -> list[str]:
+    """Return the blocks of Python on a page, such as C{"checks"}."""
+    text = (PAGES / f"{page}.md").read_text()
     return re.findall(r"```python\n(.*?)```", text, re.DOTALL)
 
 

@@ -25,7 +25,6 @@ from zope.interface import implementer
 from zope.interface.verify import verifyObject
 
 from tests import ROOT, slow
-from tests.extending_page import examples
 from tests.real.process import own_address
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul import make_agent
@@ -235,10 +234,9 @@ class RunningTests(TestCase):
     async def test_restart(self) -> None:
         """
         A stopped agent starts again, with its ports and its data. A running one refuses that. Its stores are the
-        application's: those of docs/extending.md.
+        application's: those of the example package.
         """
         names = runpy.run_path(str(ROOT / "examples" / "txconsul-example" / "txconsul_example" / "sqlite.py"))
-        exec(examples("Stores")[0], names)
         directory = Path(self.mktemp())
         keys = {**SERVER, "data_dir": directory, "raft_logstore": {"backend": "sqlite"}}
         agent = await self.start(keys, plugins=[names["SQLiteBackend"]()])

@@ -1,7 +1,7 @@
 """
 The commands of docs/getting-started.md, one by one, with curl, dig, HAProxy and our own command line: first on one
 server, then on a datacenter of four agents. Where the page starts the first agent, this test does it in its own way.
-The commands of the gossip pool in docs/extending.md run here too, with serf.
+The commands of the gossip pool in docs/extending/gossip.md run here too, with serf.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class DatacenterTests(PageTestCase):
 class GossipPoolTests(PageTestCase):
     """A gossip pool without an agent."""
 
-    page, programs = ROOT / "docs" / "extending.md", ("serf",)
+    page, programs = ROOT / "docs" / "extending" / "gossip.md", ("serf",)
 
     def test_nodeKilled(self) -> None:
         """Three nodes form a pool with HashiCorp's serf, and the others see a killed node as failed."""

@@ -1,4 +1,4 @@
-"""The CA provider of docs/extending.md."""
+"""The CA provider of docs/extending/ca.md."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class FileCATests(CAProviderContract, TestCase):
 
     def make_factory(self) -> Any:
         names: dict[str, Any] = {"__name__": __name__}
-        exec(examples("A CA")[0], names)
+        exec(examples("ca")[0], names)
         return names["file_ca"]
 
     def test_secondaryDatacenter(self) -> None:

@@ -16,13 +16,13 @@ from tests.waiting import DEADLINE_SECONDS
 
 
 class DocumentationTests(TestCase):
-    """The examples of docs/extending.md, each in a process of its own."""
+    """The examples of docs/extending/embedding.md, each in a process of its own."""
 
     timeout = DEADLINE_SECONDS
 
     def write_example(self, number: int, name: str, end: str = "") -> str:
         """Write an example, with an address that no other test uses."""
-        code = examples("An agent in your application")[number]
+        code = examples("embedding")[number]
         directory = Path(self.mktemp()).absolute()
         directory.mkdir()
         (directory / name).write_text(code.replace("127.0.0.1", own_address()[0]) + end)
@@ -53,7 +53,7 @@ class DocumentationTests(TestCase):
 
     async def test_tac(self) -> None:
         """The application of the .tac file ends when its agent has stopped."""
-        file = self.write_example(1, "app.tac", "agent.when_ready().addCallback(lambda _: agent.stopService())\n")
+        file = self.write_example(2, "app.tac", "agent.when_ready().addCallback(lambda _: agent.stopService())\n")
         program = "from twisted.scripts.twistd import run; run()"
         output = await self.run_python("-c", program, "--pidfile=", "-ny", file)
         self.assertIn(b"Leadership is established", output)

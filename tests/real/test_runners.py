@@ -51,7 +51,7 @@ class RunnerTests(ProcessTestCase):
         super().setUp()
         self.pid_file = self.directory / "twistd.pid"
         self.addCleanup(self.signal_daemon, signal.SIGKILL)
-        for name, code in (("embedded", examples("An agent in your application")[1]), ("registered", REGISTERED)):
+        for name, code in (("embedded", examples("embedding")[2]), ("registered", REGISTERED)):
             (self.directory / f"{name}.tac").write_text(code.replace("127.0.0.1", self.bind_host))
 
     def signal_daemon(self, number: int) -> None:

@@ -39,7 +39,7 @@ _PAGE = re.compile(r"(?<![\w./-])docs/[\w/-]+\.md")
 _MODULE = re.compile(r"`((?:txconsul|tests|benchmarks|script)/[\w/.-]*\w|[\w/]+/\w+\.py)`")
 
 #: What an example imports from the package.
-_IMPORT = re.compile(r"^ *from (txconsul[\w.]*) import ([\w, ]+)$", re.MULTILINE)
+_IMPORT = re.compile(r"^ *from (txconsul\b[\w.]*) import ([\w, ]+)$", re.MULTILINE)
 
 
 def pages() -> list[Path]:

@@ -1,12 +1,8 @@
-"""The built-in plugins and those of docs/extending.md pass their contracts, and planted mistakes fail them."""
+"""The built-in plugins and those of docs/extending pass their contracts, and planted mistakes fail them."""
 
 from __future__ import annotations
 
-import re
-import sys
 from collections.abc import Callable
-from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 from twisted.internet import reactor
@@ -21,6 +17,7 @@ from zope.interface import implementer
 
 from tests.agent.checks.peers import Redis
 from tests.agent.joining.address_page import Page
+from tests.extending_page import examples
 from tests.transports.proxy.fake_proxy import FakeProxy
 from tests.transports.wrappers import Wrapping
 from txconsul.interfaces import ICheck, ICheckKind, INetwork, ITransportProvider
@@ -33,14 +30,11 @@ from txconsul.state.commands import encode_command
 from txconsul.state.machine import StateMachine
 from txconsul.testing import contracts
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "extending.md"
 
-
-def example(heading: str, **names: object) -> dict[str, Any]:
-    """Run the first example below a heading, and return its names. @param names: those that it uses."""
-    code = re.findall(r"```python\n(.*?)```", PAGE.read_text().partition(f"## {heading}\n")[2], re.DOTALL)[0]
-    names["__name__"] = __name__
-    exec(compile(code, str(PAGE), "exec"), names)
+def example(page: str) -> dict[str, Any]:
+    """Run the plugin of a page, and return its names."""
+    names: dict[str, Any] = {"__name__": __name__}
+    exec(examples(page)[0], names)
     return names
 
 
@@ -71,25 +65,11 @@ class SOCKSProxyTests(HTTPProxyTests):
     options = {"url": "socks5://proxy:3128"}
 
 
-def logging_tests() -> Any:
-    """Return the test case of the page, which imports the page's transport from the file that the page names."""
-    module = ModuleType("twisted.plugins.logging_transport")
-    vars(module).update(example("A transport"))
-    sys.modules["twisted.plugins.logging_transport"] = module
-    try:
-        return example("Test a plugin")["LoggingTests"]
-    finally:
-        del sys.modules["twisted.plugins.logging_transport"]
-
-
-LoggingTests = logging_tests()
-
-
 class RedisTests(contracts.CheckKindContract, SynchronousTestCase):
     options, bad_options = {"endpoint": "tcp:10.0.0.2:6379"}, ({},)
 
     def make_kind(self) -> Any:
-        return example("A health check")["redis"]
+        return example("checks")["redis"]
 
     def start_server(self, network: Any) -> None:
         network.listen("tcp:6379", Factory.forProtocol(Redis))
@@ -139,7 +119,7 @@ class InventoryTests(contracts.AddressProviderContract, SynchronousTestCase):
     addresses = ("10.0.0.1", "10.0.0.2:7")
 
     def make_provider(self) -> Any:
-        return example("Find other agents")["inventory"]
+        return example("addresses")["inventory"]
 
     def start_server(self, network: Any) -> None:
         network.listen("tcp:80", Factory.forProtocol(Page))
@@ -237,12 +217,12 @@ class MistakeTests(SynchronousTestCase):
                 check.network.clock.callLater(60, print) and succeed(CheckResult(status=PASSING))
             ),
         }.items():
-            names = example("A health check")
+            names = example("checks")
             names["RedisCheck"].run = run
             self.assert_fails(RedisTests, test, make_kind=lambda _, names=names: names["redis"])
 
     def test_addresses(self) -> None:
-        provider = example("Find other agents")["inventory"]
+        provider = example("addresses")["inventory"]
         provider.addresses = lambda settings, network: succeed(["10.0.0.1"])
         for test in ("test_addresses", "test_badSettings", "test_brokenServer"):
             self.assert_fails(InventoryTests, test, make_provider=lambda _: provider)

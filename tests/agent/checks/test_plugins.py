@@ -1,10 +1,9 @@
-"""Kinds of checks that are plugins: the example of docs/extending.md."""
+"""Kinds of checks that are plugins: the example of docs/extending/checks.md."""
 
 from __future__ import annotations
 
 import os
 import sys
-from pathlib import Path
 from typing import Any
 
 from twisted.internet.protocol import Factory
@@ -15,6 +14,7 @@ from zope.interface.verify import verifyObject
 import twisted.plugins
 from tests.agent.checks.peers import PeerCase, Redis
 from tests.agent.local_agent import LocalAgent
+from tests.extending_page import examples
 from txconsul.agent.checks.check_types import CheckEnvironment, UnsupportedCheck, find_plugin, make_check
 from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.errors import BadRequest, InvalidRequest
@@ -25,13 +25,6 @@ from txconsul.records.catalog.services import CheckType
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
 SECOND = 1_000_000_000
-DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "extending.md"
-
-
-def example() -> str:
-    """The plugin in the document."""
-    section = DOCUMENT.read_text().partition("## A health check")[2].partition("\n## ")[0]
-    return section.partition("```python\n")[2].partition("```")[0]
 
 
 def install(test: Any) -> None:
@@ -39,7 +32,7 @@ def install(test: Any) -> None:
     directory = os.path.abspath(test.mktemp())
     os.makedirs(directory)
     with open(os.path.join(directory, "redis_check.py"), "w") as file:
-        file.write(example())
+        file.write(examples("checks")[0])
     test.patch(twisted.plugins, "__path__", [*twisted.plugins.__path__, directory])
     test.addCleanup(sys.modules.pop, "twisted.plugins.redis_check", None)
 

@@ -1,10 +1,9 @@
-"""Addresses from programs and plugins; the plugin is the example of docs/extending.md."""
+"""Addresses from programs and plugins; the plugin is the example of docs/extending/addresses.md."""
 
 from __future__ import annotations
 
 import os
 import sys
-from pathlib import Path
 from typing import Any
 
 from twisted.internet import reactor
@@ -18,6 +17,7 @@ import twisted.plugins
 from tests.agent.checks.peers import PeerCase
 from tests.agent.joining.address_page import Page
 from tests.agent.local_agent import NoNetwork, NoPrograms
+from tests.extending_page import examples
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.joining import discovery
 from txconsul.agent.joining.discovery import CannotDiscover, Discovery, is_discovered, redact_entry
@@ -25,16 +25,13 @@ from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.interfaces import IAddressProvider
 from txconsul.plugins import ADDRESS_PROVIDERS
 
-DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "extending.md"
-
 
 def install(test: Any) -> None:
     """Install the plugin of the document for Twisted until the test ends."""
-    section = DOCUMENT.read_text().partition("## Find other agents")[2].partition("\n## ")[0]
     directory = os.path.abspath(test.mktemp())
     os.makedirs(directory)
     with open(os.path.join(directory, "inventory_provider.py"), "w") as file:
-        file.write(section.partition("```python\n")[2].partition("```")[0])
+        file.write(examples("addresses")[0])
     test.patch(twisted.plugins, "__path__", [*twisted.plugins.__path__, directory])
     test.addCleanup(sys.modules.pop, "twisted.plugins.inventory_provider", None)
 
