@@ -110,8 +110,8 @@ class ValidationTests(ConfigurationTestCase):
     def test_brokenPlugin(self) -> None:
         """It is named, without the secrets that its error repeats."""
         for network, cause in (
-            (raising(KeyError("x")), "custom: the transport is broken: KeyError: 'x'"),
-            (raising(SystemExit(0)), "custom: the transport is broken: SystemExit"),
+            (raising(KeyError("x")), "custom: the transport 'custom' failed with KeyError in network at "),
+            (raising(SystemExit(0)), "custom: the transport 'custom' failed with SystemExit"),
             (raising(ValueError("bad http://me:s3cret/1@h")), "custom: bad http://me:hidden@h"),
             (raising(ValueError("bad 's3cret\\\\2'")), "custom: bad 'hidden'"),
             (lambda options, below, context: None, "a NoneType, does not provide INetwork"),

@@ -302,7 +302,7 @@ class AuthMethodTests(ClusterCase):
         valid = {"user.name": "ada", "user.groups": [], "extra": {}}
         nonsense = (None, True, {}, ValueError(), {**valid, "more": ""}, {**valid, "user.name": None})
         nonsense += ({**valid, "user.groups": "admins"},)
-        faults = (crash, hang, ignore_cancellation, lambda token: valid, *map(returning, nonsense))
+        faults = (crash, hang, ignore_cancellation, lambda token: True, *map(returning, nonsense))
         for number, identify in enumerate(faults):
             self.factory.faults = {"identify": identify}
             self.done("PUT", "/v1/acl/auth-method/m", {**self.METHOD, "Description": str(number)})

@@ -16,7 +16,8 @@ from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.garbage_collector import freeze
+from txconsul.agent.garbage_collector import freeze, release_failures
+from txconsul.agent.timers import PeriodicService
 from txconsul.driver import Alarm
 from txconsul.metrics.jobs import NoJob
 from txconsul.system.memory import release_free_memory
@@ -26,6 +27,8 @@ from txconsul.system.processes import own_memory
 GROWTH = 0.25
 #: The least time between two automatic collections, and the time between two checks of the memory after that.
 INTERVAL_SECONDS, CHECK_SECONDS = 3600.0, 60.0
+#: The time between two collections for L{UnhandledErrors}.
+UNHANDLED_SECONDS = 30.0
 
 #: The number of objects and their bytes, by the name of their type.
 Garbage = dict[str, list[int]]
@@ -89,6 +92,22 @@ def _memory_sizes() -> tuple[int, int]:
     with suppress(OSError, ValueError):
         resident = own_memory()[0]
     return sys.getallocatedblocks(), resident
+
+
+class UnhandledErrors(PeriodicService):
+    """
+    Collects the garbage that is not frozen at intervals. Twisted logs the unhandled error of a Deferred only when that
+    is freed, and a quiet agent hardly collects by itself.
+    """
+
+    jobs = NoJob("it works in memory, and cannot fail")
+
+    def __init__(self, clock: IReactorTime) -> None:
+        super().__init__(clock, UNHANDLED_SECONDS, "Cannot collect garbage", now=False)
+
+    def _act(self) -> None:
+        release_failures()
+        gc.collect()
 
 
 class FullCollections(Service):

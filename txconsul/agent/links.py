@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 from zope.interface import Invalid
@@ -15,6 +17,8 @@ from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import IMetricSink, INetwork, ITransportProvider
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.plugins import TRANSPORTS, PluginError, describe_import_errors
+from txconsul.providers.plugin_calls import PluginCaller, is_built_in, plugin_log
+from txconsul.providers.plugin_proxies import network_proxy
 from txconsul.transports.context import AgentTLS, Link, ServerName, Traffic, TransportContext
 
 
@@ -122,13 +126,12 @@ def _make_network(
     configuration: AgentConfiguration, provider: ITransportProvider, below: INetwork, context: TransportContext
 ) -> INetwork:
     name, options = configuration.transports.choice(context.link)
+    hide = partial(hide_secrets, options=options)
+    caller = PluginCaller(f"the transport {name!r}", provider, (TxconsulError,), PluginError, hide, log=None)
     try:
-        network: INetwork = provider.network(dict(options), below, context)
-    except (Exception, SystemExit) as error:  # a plugin may raise anything
-        reason = str(error)
-        if not isinstance(error, TxconsulError | ValueError | OSError):
-            reason = f"the transport is broken: {type(error).__name__}: {error}"
-        refusal = _refusal(configuration, context.link, f"{name}: {hide_secrets(reason, options)}")
+        network: INetwork = caller.configure("network", dict(options), below, context)
+    except (TxconsulError, ValueError) as error:
+        refusal = _refusal(configuration, context.link, f"{name}: {hide(str(error))}")
         if isinstance(error, OSError | TLSUnusable) or isinstance(error.__context__, OSError | TLSUnusable):
             refusal = TransportFileError(str(refusal), refusal.key, refusal.file)
         raise refusal from None  # the original text may have a secret
@@ -138,6 +141,8 @@ def _make_network(
     except Invalid:
         reason = f"{name}: the transport is broken: its result, a {type(network).__name__}, does not provide INetwork"
         raise _refusal(configuration, context.link, reason) from None
+    if network is not below and not is_built_in(provider):
+        network = network_proxy(network, replace(caller, log=plugin_log(below.clock)))
     return network
 
 

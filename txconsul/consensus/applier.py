@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 
 from txconsul.consensus.snapshots import Swap
 from txconsul.driver import Waiter
-from txconsul.errors import LeadershipLost, UnknownCommand
+from txconsul.errors import DiskFailed, LeadershipLost, UnknownCommand
 from txconsul.interfaces import ILogStore, IStateMachine
 from txconsul.records.raft.log import EntryType
 from txconsul.steps import SLICE_SECONDS
@@ -236,7 +236,11 @@ class Applier:
         """
         The last committed entry that is in the log. A full disk may have dropped later ones; they will be sent again.
         """
-        last: int = self._log_store.last
+        try:
+            last: int = self._log_store.last
+        except DiskFailed:
+            self._failed("reading the log", Failure())
+            return 0
         return min(self.committed, last)
 
     def _apply_slice(self) -> None:

@@ -35,6 +35,7 @@ from txconsul.consensus.startup import Recovery, Startup, Stored
 from txconsul.consensus.status import ConsensusStatus
 from txconsul.driver import HOLD, Driver, TimeSlicer
 from txconsul.errors import (
+    DiskFailed,
     DiskFull,
     LeadershipLost,
     NoLeader,
@@ -303,7 +304,11 @@ class RaftRunner(ConsensusStatus):
         if self._driver is None or self._stopped:
             return
         core, now = self.core, self._seconds()
-        core.receive(message, sender, now)
+        try:
+            core.receive(message, sender, now)
+        except DiskFailed:  # the core may have handled a part of the message
+            self._fail("reading the log", Failure())
+            return
         self._driver.schedule_drain()
         if type(message) is raft.AppendEntries and sender == core.leader and message.term == core.term:
             self._backlog.note_append(message, self._applier.applied, now)
@@ -319,7 +324,7 @@ class RaftRunner(ConsensusStatus):
         """
         if self._driver is None or self._stopped:
             return DiscardedSnapshot()
-        self.core.receive(message, sender, self._seconds())
+        self.receive(sender, message)
         self._snapshot_transfer.offer(message)
         self._driver.drain()
         self._snapshot_transfer.offer(None)

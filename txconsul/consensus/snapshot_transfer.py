@@ -22,7 +22,7 @@ from twisted.python.failure import Failure
 from txconsul.consensus.applier import Applier
 from txconsul.consensus.snapshot_reader import open_snapshot
 from txconsul.consensus.snapshots import DiscardedSnapshot, IncomingSnapshot, SnapshotPolicy, Snapshots
-from txconsul.errors import Corrupt, DiskFailed, DiskFull, LeadershipLost, Unavailable
+from txconsul.errors import Corrupt, DiskFailed, DiskFull, LeadershipLost, TxconsulError, Unavailable
 from txconsul.interfaces import ILogStore, IRaftTransport, ISnapshotReceiver, ISnapshotSink
 from txconsul.metrics.jobs import Job
 from txconsul.raft.core import RaftCore
@@ -118,6 +118,7 @@ class SnapshotTransfer:
         index = self._applier.applied
         if self._stopped or self._replacing is not None or self._applier.keeps_state:
             return fail(Unavailable("the state is being replaced"))
+        joined: Deferred[SnapshotMeta] = Deferred()
         if self._saving is None:
             if self._is_current(index):
                 return succeed(self.meta)
@@ -125,15 +126,16 @@ class SnapshotTransfer:
                 term = self._core.log.term(index)
             except KeyError:
                 return fail(Unavailable("the log lacks entries that were applied: the disk was full"))
+            except DiskFailed as error:
+                return fail(error)
             if not index:
                 return fail(Unavailable("nothing new to snapshot"))
             configuration_index, configuration = self._core.configuration_at(index)
             self._saving_index = index
             self._saving = saving = self._snapshots.save(index, term, configuration, configuration_index)
+            self._joined.append(joined)
             saving.addCallbacks(self._on_saved, self._on_save_failed)
-        if self._saving is None:  # it was finished at once
-            return succeed(self.meta) if self._is_current(index) else fail(DiskFull())
-        joined: Deferred[SnapshotMeta] = Deferred()
+            return joined
         self._joined.append(joined)
         # A snapshot started before the newest write does not include it. Write another one, as the caller may need that
         # write.
@@ -158,7 +160,10 @@ class SnapshotTransfer:
         core.compacted(meta.index, meta.term)
         keep_from = min(meta.index, core.log.last - self.policy.trailing)
         if keep_from > 0:
-            self._log_store.compact(keep_from)
+            try:
+                self._log_store.compact(keep_from)
+            except TxconsulError as error:  # nothing is lost, and the next snapshot tries again
+                self.log.warn("Cannot compact the Raft log: {error}", error=error)
         joined, self._joined = self._joined, []
         for waiting in joined:
             waiting.callback(meta)

@@ -269,8 +269,8 @@ class IncomingSnapshot:
         self._over = True
         try:
             sink = self._create() if self._sink is None else self._sink
-        except DiskFull as error:
-            self.disk_full = error
+        except (DiskFull, DiskFailed) as error:
+            self.disk_full = error if isinstance(error, DiskFull) else None
             self._broken(self)
             return
         self._whole(self, sink)

@@ -230,7 +230,10 @@ class ConsensusStatus:
 
     def oldest_time(self) -> Time:
         """When the oldest log entry was appended, by the wall clock of its leader. C{NO_TIME}: unknown, or no entry."""
-        first = self._log_store.first
+        try:
+            first = self._log_store.first
+        except TxconsulError:
+            return NO_TIME
         if first != self._oldest[0] or self._oldest[1] == NO_TIME:
             self._oldest = first, self._read_time(first)
         return self._oldest[1]

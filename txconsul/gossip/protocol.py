@@ -143,6 +143,8 @@ class GossipProtocol(DatagramProtocol):
                     raise
                 continue
             self._listening = [streams, packets]
+            self.queues = IQueuedDatagramTransport(self.transport, None)
+            self.by_name = IMemberTransport(self.transport, None)
             break
         return port
 
@@ -167,10 +169,6 @@ class GossipProtocol(DatagramProtocol):
         return not self._allowed or any(ip_address(addr) in network for network in self._allowed)
 
     # ---- packets ----
-
-    def startProtocol(self) -> None:
-        self.queues = IQueuedDatagramTransport(self.transport, None)
-        self.by_name = IMemberTransport(self.transport, None)
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
         node, (host, port) = self._pool.node, addr[:2]

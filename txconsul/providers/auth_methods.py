@@ -19,7 +19,7 @@ from txconsul.language.go.quote import quote
 from txconsul.plugins import AUTH_METHODS
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.identity_schema import IdentitySchema
-from txconsul.providers.plugin_calls import PluginCaller
+from txconsul.providers.plugin_calls import PluginCaller, plugin_log
 from txconsul.providers.plugin_lookup import PluginLookup
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.storage.disk_thread import Worker
@@ -37,9 +37,10 @@ class VerifiedMethod:
 
     def __init__(self, factory: IAuthMethodFactory, config: Mapping[str, object], context: AuthMethodContext) -> None:
         self._clock = context.network.clock
-        self._caller = caller = PluginCaller(f"the auth method type {quote(factory.name)}", RequestRefused)
+        label = f"the auth method type {quote(factory.name)}"
+        self._caller = caller = PluginCaller(label, factory, (RequestRefused,), log=plugin_log(self._clock))
         try:
-            method = caller.configure(factory.method, deepcopy(config), context)
+            method = caller.configure("method", deepcopy(config), context)
         except ValueError as error:
             raise InvalidRequest(str(error)) from None
         self._method = caller.verify(IAuthMethod, method)
@@ -50,7 +51,7 @@ class VerifiedMethod:
 
     async def check(self) -> None:
         """Verify that the method can work."""
-        await self._caller.wait(self._clock, CALL_SECONDS_MAX, self._method.check)
+        await self._caller.wait(self._clock, CALL_SECONDS_MAX, self._method, "check")
 
     def empty_identity(self) -> LoginIdentity:
         """An identity with all fields and variables, all of them empty."""
@@ -64,7 +65,7 @@ class VerifiedMethod:
 
     async def identify(self, token: str) -> LoginIdentity:
         """Verify a bearer token, and return its identity."""
-        values = await self._caller.wait(self._clock, CALL_SECONDS_MAX, self._method.identify, token)
+        values = await self._caller.wait(self._clock, CALL_SECONDS_MAX, self._method, "identify", token)
         try:
             return self._schema.identity(values)
         except ValueError as error:

@@ -131,7 +131,7 @@ class CAProviders:
         except BadCASettings as error:
             raise InvalidRequest(f"error configuring provider: {error}") from None
         caller = caller_of(factory)
-        provider: ICAProvider = caller.call(factory.provider, deepcopy(config), context)
+        provider: ICAProvider = caller.call(factory, "provider", deepcopy(config), context)
         is_external = IExternalCAProvider.providedBy(provider)
         if type(provider) not in self._verified:
             self._verified.add(type(caller.verify(IExternalCAProvider if is_external else ICAProvider, provider)))

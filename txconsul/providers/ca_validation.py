@@ -20,7 +20,7 @@ from txconsul.storage.disk_thread import Worker
 
 def caller_of(factory: ICAProviderFactory) -> PluginCaller:
     """Return the caller for a plugin. Temporary errors stay as they are, because some cause a retry."""
-    return PluginCaller(f"the CA provider {quote(factory.name)}", Unavailable)
+    return PluginCaller(f"the CA provider {quote(factory.name)}", factory, (Unavailable,))
 
 
 def validate_settings(factory: ICAProviderFactory, config: Mapping[str, object], is_primary: bool) -> AuthoritySettings:
@@ -33,7 +33,7 @@ def validate_settings(factory: ICAProviderFactory, config: Mapping[str, object],
     settings = AuthoritySettings.read(config)
     settings.check()
     try:
-        caller_of(factory).configure(factory.validate, deepcopy(config), is_primary)
+        caller_of(factory).configure("validate", deepcopy(config), is_primary)
     except ValueError as error:
         raise BadCASettings(str(error)) from None
     return settings

@@ -65,11 +65,11 @@ class PluginLookup(Generic[Plugin]):
 
     async def _wait_for_search(self) -> None:
         """Begin a search if one is due. It goes on even if the request that began it is cancelled."""
-        caller = PluginCaller("the search for plugins")
+        caller = PluginCaller("the search for plugins", self)
         if not self._searching.locked and self._clock.seconds() >= self._next_search:
             self._next_search = self._clock.seconds() + SEARCH_INTERVAL_SECONDS
             self._searching.run(self._search).addErrback(lambda reason: _log.failure("Cannot find plugins", reason))
-        await caller.wait(self._clock, SEARCH_SECONDS_MAX, self._searching.run, lambda: None)
+        await caller.wait(self._clock, SEARCH_SECONDS_MAX, self._searching, "run", lambda: None)
 
     def _search(self) -> Deferred[None]:
         return self._worker.run(lambda: list(self._kind.installed())).addCallback(self._add)

@@ -39,18 +39,18 @@ class VerifiedCA:
         self._root = root
 
     async def root(self) -> str:
-        pem = await self._wait(self._provider.root)
+        pem = await self._wait("root")
         with self._verifying("root certificate"):
             return _encode([self._read_authority(pem)])
 
     async def sign(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
-        return self._verify_leaf(await self._wait(self._provider.sign, request, names), request.public_key(), names)
+        return self._verify_leaf(await self._wait("sign", request, names), request.public_key(), names)
 
     async def vouch(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName) -> str:
-        return self._verify_leaf(await self._wait(self._provider.vouch, public, names), public, names)
+        return self._verify_leaf(await self._wait("vouch", public, names), public, names)
 
     async def cross_sign(self, root: x509.Certificate) -> str:
-        pem = await self._wait(self._provider.cross_sign, root)
+        pem = await self._wait("cross_sign", root)
         with self._verifying("cross-signed certificate"):
             certificate = self._read_authority(pem)
             _require(certificate.public_key() == root.public_key(), "it is for another key")
@@ -61,7 +61,7 @@ class VerifiedCA:
     async def sign_intermediate(
         self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName | None
     ) -> str:
-        pem = await self._wait(self._provider.sign_intermediate, request, names)
+        pem = await self._wait("sign_intermediate", request, names)
         with self._verifying("intermediate certificate"):
             certificate = self._read_authority(pem)
             _verify_subject(certificate, request.public_key(), names)
@@ -69,12 +69,12 @@ class VerifiedCA:
             return _encode([certificate])
 
     def intermediate(self) -> str:
-        pem = self._caller.call(self._provider.intermediate)
+        pem = self._caller.call(self._provider, "intermediate")
         with self._verifying("intermediate certificate"):
             return "" if pem == "" else _encode(_parse(pem)[:1])  # it may have expired
 
     async def renew(self, root: str, ask: Callable[[str], Awaitable[str]]) -> str:
-        pem = await self._wait(self._provider.renew, root, ask)
+        pem = await self._wait("renew", root, ask)
         in_use = self.intermediate()
         with self._verifying("intermediate certificate"):
             certificate = self._read_authority(pem)
@@ -83,10 +83,10 @@ class VerifiedCA:
         return in_use
 
     async def forget(self) -> None:
-        await self._wait(self._provider.forget)
+        await self._wait("forget")
 
-    def _wait(self, function: Callable[..., object], *arguments: object) -> Awaitable[object]:
-        return self._caller.wait(self._context.network.clock, CALL_SECONDS_MAX, function, *arguments)
+    def _wait(self, method: str, *arguments: object) -> Awaitable[object]:
+        return self._caller.wait(self._context.network.clock, CALL_SECONDS_MAX, self._provider, method, *arguments)
 
     @contextmanager
     def _verifying(self, kind: str) -> Iterator[None]:
@@ -123,17 +123,17 @@ class VerifiedExternalCA(VerifiedCA):
     _provider: IExternalCAProvider
 
     async def root(self) -> str:
-        pem = await self._wait(self._provider.root)
+        pem = await self._wait("root")
         with self._verifying("root certificate"):
             first, *issuers = _parse(pem)
             _require(all(map(_is_authority, issuers)), "an issuer is not a CA")
             return _encode([self._read_authority(_encode([first])), *issuers])
 
     async def refresh(self) -> None:
-        await self._wait(self._provider.refresh)
+        await self._wait("refresh")
 
     async def maintain(self) -> None:
-        await self._caller.wait(self._context.network.clock, _FOREVER_SECONDS, self._provider.maintain)
+        await self._caller.wait(self._context.network.clock, _FOREVER_SECONDS, self._provider, "maintain")
 
 
 async def current_intermediate(provider: ICAProvider) -> str:

@@ -16,10 +16,10 @@ import msgspec
 from twisted.internet.defer import Deferred, fail
 from twisted.logger import Logger
 from twisted.python.failure import Failure
-from zope.interface import implementer
+from zope.interface import alsoProvides, implementer
 
 from txconsul.errors import DiskFailed
-from txconsul.interfaces import ILogStore, ISnapshotStore, IStableStore
+from txconsul.interfaces import ILogStore, IReservingLogStore, ISnapshotStore, IStableStore
 from txconsul.records.raft.log import Entry
 from txconsul.storage.directory import PLUGIN_FORMAT, DataDirectory, DirectoryRefused, replace_text
 from txconsul.storage.disk_thread import Worker
@@ -194,6 +194,9 @@ class MarkingLog:
         self._running_updates = 0  # that say that the log is empty
         self._held_syncs: list[Deferred[int]] = []
         self._error: DiskFailed | None = None
+        if IReservingLogStore.providedBy(log):
+            self.append_reserved = IReservingLogStore(log).append_reserved
+            alsoProvides(self, IReservingLogStore)
 
     @property
     def first(self) -> int:

@@ -198,7 +198,8 @@ class PluginTests(DirectoryTestCase):
         self.assert_refused("one", "snapshot store of its own")
         self.assertEqual(self.plugins[0].times_closed, 2)
         self.path = Path(self.mktemp())
-        self.assertIs(self.open("one").snapshots, snapshots)
+        self.write("one", snapshot=True)
+        self.assertEqual([meta.index for meta in snapshots.list()], [3])
 
     def test_broken(self) -> None:
         for change, text in (

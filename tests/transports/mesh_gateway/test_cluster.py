@@ -190,7 +190,10 @@ class SingleServerTests(FederationTestCase):
         self.assertTrue(self.logged("Mesh gateways of the primary datacenter: 10.9.1.2:8443"))
         cloud.found = None
         self.until(lambda: b"10.9.1.2" in self.ask(self.secondary, "GET", "internal/federation-states?stale").body, 90)
-        self.until(lambda: self.logged("primary_gateways entry=provider=cloud: discover-cloud: the API is down"), 8)
+        self.until(
+            lambda: self.logged("primary_gateways entry=provider=cloud: discover-cloud: the address provider"), 8
+        )
+        self.assertTrue(self.logged("the API is down"))
         self.cluster.advance(15)
         job = statuses(self.secondary)["primary_gateways", "entry 1"]
         self.assertEqual((job.is_failing, "API" in job.last_error), (True, False))

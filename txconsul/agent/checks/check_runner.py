@@ -111,10 +111,7 @@ class CheckRunner:
         self._running = False
         cancel(self._call)
         self._cancel_run()
-        try:
-            self._check.stop()
-        except Exception:  # a plugin's error must not interrupt a deregistration
-            self._log.failure("Cannot stop a check")
+        self._check.stop()
 
     def _cancel_run(self) -> None:
         """Cancel the current run. Its result is ignored, also if it comes later."""

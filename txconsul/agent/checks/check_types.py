@@ -28,6 +28,8 @@ from txconsul.interfaces import ICheck, ICheckKind, INetwork
 from txconsul.language.duration import SECOND
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.plugins import CHECKS, PluginError
+from txconsul.providers.plugin_calls import PluginCaller, plugin_log
+from txconsul.providers.plugin_proxies import check_proxy
 from txconsul.records.catalog.services import CheckType
 
 #: Default timeouts of a run, in seconds: of programs, and of all other checks.
@@ -209,10 +211,10 @@ def _make_plugin_check(options: CheckOptions) -> ICheck:
     kind = options.environment.plugin(options.definition.plugin)
     if kind is None:
         raise UnsupportedCheck(f"no plugin for checks of the kind {options.definition.plugin!r} is installed")
+    network, settings = options.environment.network, dict(options.definition.plugin_options or {})
+    caller = PluginCaller(f"the health check {kind.name!r}", kind, (TxconsulError,), log=plugin_log(network.clock))
     try:
-        check: ICheck = kind.check(
-            dict(options.definition.plugin_options or {}), options.timeout, options.environment.network
-        )
+        check: ICheck = check_proxy(caller.configure("check", settings, options.timeout, network), caller)
     except ValueError as error:
         raise BadRequest(f"Invalid check: {options.definition.plugin}: {error}") from error
     return check

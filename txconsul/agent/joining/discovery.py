@@ -7,8 +7,10 @@ Source: the documentation of Consul's cloud auto-join and of go-netaddrs.
 
 from __future__ import annotations
 
-from twisted.internet.defer import Deferred
-from twisted.internet.defer import TimeoutError as DeferredTimeout
+from collections.abc import Iterable
+from functools import partial
+
+from twisted.internet.defer import CancelledError, Deferred
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, Start
@@ -17,11 +19,12 @@ from txconsul.agent.joining.auto_join_settings import parse as parse_settings
 from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.agent.monitoring.debug_config import without_secrets
 from txconsul.children import CannotStartProgram
-from txconsul.errors import Unavailable
+from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
 from txconsul.language.credentials import hide_credentials
 from txconsul.plugins import PluginError
+from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut
 from txconsul.system.files import unnamed_file
 
 #: Timeout for a program or a provider, so that one that hangs does not block the other entries.
@@ -105,14 +108,18 @@ class Discovery:
             raise CannotDiscover(f"discover: {error}") from None
         if provider is None:
             raise CannotDiscover(f"discover: unknown provider {name}")
+        hide, network = partial(hide_credentials, credentials=_credentials_in(settings)), self._network
+        caller = PluginCaller(f"the address provider {name!r}", provider, (ValueError,), hide=hide, log=None)
         try:
-            lookup: Deferred[list[str]] = provider.addresses(settings, self._network)
-            return list(await lookup.addTimeout(SECONDS_MAX, self._network.clock))
-        except DeferredTimeout:
+            found = await caller.wait(network.clock, SECONDS_MAX, provider, "addresses", settings, network)
+        except PluginTimedOut:
             raise CannotDiscover(f"discover-{name}: no response within {SECONDS_MAX:.0f} s") from None
-        except Exception as error:  # a plugin may raise anything, and the agent continues without it
-            reason = " ".join(hide_credentials(str(error), _credentials_in(settings)).split()) or type(error).__name__
+        except (TxconsulError, ValueError, CancelledError) as error:
+            reason = " ".join(hide(str(error)).split()) or type(error).__name__
             raise CannotDiscover(f"discover-{name}: {reason}") from None
+        if not isinstance(found, Iterable):
+            raise CannotDiscover(f"discover-{name}: {caller.label} returned {type(found).__name__}, not a list")
+        return list(found)
 
     async def _run_program(self, text: str) -> list[str]:
         """Return the addresses that the program of an C{exec=PROGRAM} entry prints."""

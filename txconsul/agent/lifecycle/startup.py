@@ -14,7 +14,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment, this_process
-from txconsul.agent.full_collection import FullCollections
+from txconsul.agent.full_collection import FullCollections, UnhandledErrors
 from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.logs.file import LogFile
@@ -213,6 +213,7 @@ def assemble(
             release.on_work(cpu_seconds)
 
         LongTurns(reactor, agent.context.metrics, on_work).setServiceParent(agent)
+        UnhandledErrors(reactor).setServiceParent(agent)
         if not configuration.server:  # a server's pause would delay the whole datacenter
             FullCollections(reactor).setServiceParent(agent)
         if logs:

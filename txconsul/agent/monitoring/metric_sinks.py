@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
@@ -16,7 +17,7 @@ from txconsul.language.go.quote import quote
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Reported
 from txconsul.plugins import METRIC_EXPORTERS
-from txconsul.providers.plugin_calls import PluginCaller, start_call
+from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut, start_call
 
 #: The longest time in seconds that the start waits for a sink. It is longer than Twisted waits for a connection.
 CONNECT_SECONDS_MAX = 45.0
@@ -32,7 +33,8 @@ class MetricSink:
         self, factory: IMetricExporterFactory, options: Mapping[str, str], network: INetwork, description: str
     ) -> None:
         """@param description: names it in the log. It has no options of plugins, which may be secret."""
-        self._factory = factory
+        hide = partial(hide_secrets, options=options)
+        self._caller = PluginCaller(f"the metric sink {quote(factory.name)}", factory, hide=hide, log=None)
         self._options = options
         self._network = network
         self._description = description
@@ -49,34 +51,22 @@ class MetricSink:
         @raise TxconsulError: the plugin is broken.
         """
         if self._exporter is None:
-            caller = PluginCaller(f"the metric sink {quote(self._factory.name)}")
-            exporter = caller.configure(self._factory.exporter, dict(self._options), self._network)
-            self._exporter = caller.verify(IMetricExporter, exporter)
+            exporter = self._caller.configure("exporter", dict(self._options), self._network)
+            self._exporter = self._caller.verify(IMetricExporter, exporter)
         return self._exporter
 
     def connect(self) -> Deferred[object]:
         """@return: a Deferred that fails with L{Unavailable} if the address is wrong or cannot be reached."""
+        wait = partial(self._caller.wait, self._network.clock, CONNECT_SECONDS_MAX)
+        connecting = self._running = start_call(lambda: wait(self.load(), "connect"))
+        return connecting.addBoth(self._on_connect_ended)
 
-        def expire() -> None:
-            result.errback(TimeoutError(f"no response within {CONNECT_SECONDS_MAX:g} s"))
-            connecting.cancel()
-
-        def finish(outcome: object) -> None:
-            self._running = None
-            if timer.active():
-                timer.cancel()
-                result.callback(outcome)
-
-        result: Deferred[object] = Deferred()
-        timer = self._network.clock.callLater(CONNECT_SECONDS_MAX, expire)
-        connecting = self._running = start_call(lambda: self.load().connect())
-        connecting.addBoth(finish)
-        return result.addErrback(self._refuse_start)
-
-    def _refuse_start(self, failure: Failure) -> None:
-        if not failure.check(CancelledError):
+    def _on_connect_ended(self, outcome: object) -> None:
+        self._running = None
+        if isinstance(outcome, Failure) and not outcome.check(CancelledError):
+            error = f"no response within {CONNECT_SECONDS_MAX:g} s" if outcome.check(PluginTimedOut) else outcome.value
             raise Unavailable(
-                f"cannot send metrics: {self._description} error={self._describe(failure)}"
+                f"cannot send metrics: {self._description} error={error}"
                 " (the agent starts without it if telemetry.retry_failed_connection is true)"
             )
 
@@ -88,7 +78,7 @@ class MetricSink:
                 self._log_error(_STILL_SENDING)
             return
         self.job.started()
-        sending = self._running = start_call(lambda: self.load().send(reported))
+        sending = self._running = start_call(lambda: self._caller.start(self.load(), "send", reported))
         sending.addCallbacks(self._log_recovery, self._log_failure)
 
     def _log_recovery(self, _: object) -> None:
@@ -101,11 +91,8 @@ class MetricSink:
     def _log_failure(self, failure: Failure) -> None:
         self._running = None
         if not failure.check(CancelledError):
-            self.job.failed(self._describe(failure))
-            self._log_error(self._describe(failure))
-
-    def _describe(self, failure: Failure) -> str:
-        return hide_secrets(failure.getErrorMessage() or repr(failure.value), self._options)
+            self.job.failed(failure.getErrorMessage())
+            self._log_error(failure.getErrorMessage())
 
     def _log_error(self, error: str) -> None:
         """Log an error, but not again the same one every ten seconds."""
@@ -117,11 +104,10 @@ class MetricSink:
         """Cancel a pending call, and close the connection."""
         try:
             if self._running is not None:
-                self._running.cancel()
+                self._caller.call(self._running, "cancel")
             if self._exporter is not None:
-                self._exporter.close()
-        except Exception:
-            error = self._describe(Failure())
+                self._caller.call(self._exporter, "close")
+        except TxconsulError as error:
             _log.warn("cannot close a metric sink: {sink} error={error}", sink=self._description, error=error)
 
 

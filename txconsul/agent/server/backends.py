@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
+from types import SimpleNamespace
 from typing import NamedTuple
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
-from zope.interface.verify import verifyObject
 
 from txconsul.agent.server.raft_data.checks import RaftData
 from txconsul.agent.server.raft_data.progress import ProgressFile, entry_checksum
 from txconsul.agent.server.raft_data.set_aside import set_aside
 from txconsul.configuration import AgentConfiguration
 from txconsul.configuration.sections.transports import hide_secrets
-from txconsul.errors import DiskFull, TxconsulError
+from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
 from txconsul.plugins import RAFT_BACKENDS, PluginError
+from txconsul.providers.plugin_calls import PluginCaller, plugin_log
+from txconsul.providers.plugin_proxies import log_proxy, snapshots_proxy, stable_proxy
 from txconsul.storage.backend import RaftStores, StoreContext
 from txconsul.storage.backend_marker import BUILT_IN, MarkerFile, MarkingLog, MarkingStableStore, refuse_other_backend
 from txconsul.storage.directory import DataDirectory, DirectoryRefused
@@ -50,6 +53,12 @@ class Backend(NamedTuple):
     @property
     def is_built_in(self) -> bool:
         return isinstance(self.provider, SegmentBackend)
+
+    def caller(self) -> PluginCaller:
+        """Return the caller of the provider. Errors of txconsul have their own texts."""
+        label, hide = f"the Raft backend {self.provider.name!r}", partial(hide_secrets, options=self.options)
+        expected = Exception if self.is_built_in else TxconsulError
+        return PluginCaller(label, self.provider, (expected,), PluginError, hide, log=None)
 
 
 def configured_backend(configuration: AgentConfiguration) -> Backend | None:
@@ -93,9 +102,12 @@ def find_backend(name: str, options: Mapping[str, str], plugins: Iterable[object
             f"a Raft backend cannot be named {provider.name!r}: use up to 64 letters, digits, '-' and '_', and none of"
             f" {', '.join(BUILT_IN_NAMES)}"
         )
-    with _naming_errors(provider, options):
-        provider.validate(dict(options))
-    return Backend(provider, options)
+    backend = Backend(provider, options)
+    try:
+        backend.caller().configure("validate", dict(options))
+    except ValueError as error:
+        raise PluginError(f"the Raft backend {name!r} cannot be used: {hide_secrets(str(error), options)}") from None
+    return backend
 
 
 class OpenBackend:
@@ -125,26 +137,26 @@ class OpenBackend:
         self._repairs = PostponedRepairs()
         self._last_entry: Callable[[str], str] = lambda id: ""
         refuse_other_backend(directory, BUILT_IN if backend.is_built_in else backend.provider.name)
-        provider = backend.provider
+        provider, caller = backend.provider, backend.caller()
         marker = None if backend.is_built_in else MarkerFile(directory, provider.name, self._repairs.add)
         context = StoreContext(
             directory=directory.raft if marker is None else directory.backends / provider.name,
             reactor=reactor,
             new_worker=self._new_worker,
             cache_bytes=backend.cache_bytes,
-            repair=self._repairs.add,
+            repair=lambda repair: self._repairs.add(partial(caller.call, SimpleNamespace(repair=repair), "repair")),
         )
-        self._provider, self._options = provider, backend.options
+        self._provider, self._caller = provider, caller
         self._stores: RaftStores | None = None
         try:
-            with _naming_errors(provider, backend.options):
-                self._stores = stores = _verified(provider.open(dict(backend.options), context))
-                self.log, self.stable = stores.log, stores.stable
-                self.snapshots = self._open_snapshots(directory, stores)
-                if marker is not None:
-                    marker.verify(self.log, self.stable, self.snapshots)
-                    self.log = MarkingLog(stores.log, marker, self._new_worker("raft marker"))
-                    self.stable = MarkingStableStore(stores.stable, marker)
+            stores = caller.call(provider, "open", dict(backend.options), context)
+            self._stores = stores = stores if backend.is_built_in else _with_proxies(stores, caller, reactor)
+            self.log, self.stable = stores.log, stores.stable
+            self.snapshots = self._open_snapshots(directory, stores)
+            if marker is not None:
+                marker.verify(self.log, self.stable, self.snapshots)
+                self.log = MarkingLog(stores.log, marker, self._new_worker("raft marker"))
+                self.stable = MarkingStableStore(stores.stable, marker)
         except BaseException:
             self.close()
             raise
@@ -156,9 +168,8 @@ class OpenBackend:
 
         @raise DiskFull, DiskFailed: a repair has failed.
         """
-        with _naming_errors(self._provider, self._options):
-            self._check(node_id, stored_id)
-            self._repairs.run()
+        self._check(node_id, stored_id)
+        self._repairs.run()
 
     def _check(self, node_id: str, stored_id: str | None) -> None:
         data = RaftData(self._directory, self.log, self.stable, self.snapshots, self._last_entry)
@@ -180,18 +191,16 @@ class OpenBackend:
 
     def publish_metrics(self, metrics: IMetricSink) -> None:
         """@raise PluginError: the plugin failed."""
-        assert self._stores is not None
-        with _naming_errors(self._provider, self._options):
-            self._stores.publish_metrics(metrics)
+        self._caller.call(self._stores, "publish_metrics", metrics)
 
     def close(self) -> Deferred[None]:
         """Close the stores, then their threads. Errors are logged."""
         return Deferred.fromCoroutine(self._close())
 
     async def _close(self) -> None:
-        for close in () if self._stores is None else (self.log.close, self._stores.close):
+        for owner in () if self._stores is None else (self.log, self._stores):
             try:
-                await close()
+                await self._caller.start(owner, "close")
             except Exception:
                 _log.failure("Cannot close the Raft backend {name}", name=self._provider.name)
         for worker in self._workers:
@@ -221,27 +230,18 @@ class OpenBackend:
         return stores.snapshots
 
 
-def _verified(stores: object) -> RaftStores:
-    """@raise Exception: the result of a provider's C{open} is not what the interface says."""
+def _with_proxies(stores: object, caller: PluginCaller, clock: IReactorTime) -> RaftStores:
+    """
+    Wrap the stores of a plugin, so that their unexpected exceptions are logged, and count as a failed disk.
+
+    @raise PluginError: they are not what the interfaces say.
+    """
     if not isinstance(stores, RaftStores):
-        raise TypeError(f"open returned {type(stores).__name__}, not RaftStores")
-    verifyObject(ILogStore, stores.log)
-    verifyObject(IStableStore, stores.stable)
-    if stores.snapshots is not None:
-        verifyObject(ISnapshotStore, stores.snapshots)
-    return stores
-
-
-@contextmanager
-def _naming_errors(provider: IRaftStoreProvider, options: Mapping[str, str]) -> Iterator[None]:
-    """Convert a plugin's exceptions to a L{PluginError} with its name. Those of txconsul have their own texts."""
-    try:
-        yield
-    except TxconsulError:
-        raise
-    except Exception as error:
-        if isinstance(provider, SegmentBackend):
-            raise
-        reason = str(error) if isinstance(error, ValueError) else f"{type(error).__name__}: {error}"
-        reason = hide_secrets(reason, options)
-        raise PluginError(f"the Raft backend {provider.name!r} cannot be used: {reason}") from None
+        raise PluginError(f"{caller.label} is broken: open returned {type(stores).__name__}, not RaftStores")
+    running, snapshots = dataclasses.replace(caller, error=DiskFailed, log=plugin_log(clock)), stores.snapshots
+    return dataclasses.replace(
+        stores,
+        log=log_proxy(caller.verify(ILogStore, stores.log), running),
+        stable=stable_proxy(caller.verify(IStableStore, stores.stable), running),
+        snapshots=None if snapshots is None else snapshots_proxy(caller.verify(ISnapshotStore, snapshots), running),
+    )
