@@ -190,6 +190,10 @@ _TABLE = """
     leaf-certs.renewal_success | counter | | Renewals of services' certificates
     memberlist.degraded.probe | counter | network | Probes with a longer timeout because of this node's health score
     memberlist.degraded.timeout | counter | network | Members declared dead with fewer confirmations than possible
+    memberlist.framed.connections | gauge | network direction | Connections for packets, with a transport plugin
+    memberlist.framed.dropped | counter | network | Packets that a transport plugin could not deliver in time
+    memberlist.framed.evicted | counter | network | Connections that a transport plugin closed because it had too many
+    memberlist.framed.refused | counter | network | Connections that a transport plugin refused for their format
     memberlist.gossip | sample | network | Encrypting and sending gossip packets
     memberlist.health.score | gauge | network | Health score of this node: 0 is healthy, higher is worse
     memberlist.msg.alive | counter | network | Gossip messages that a member is in this state

@@ -28,6 +28,7 @@ ELSEWHERE = {
     "kv.replication.*": "tests.leader.kv.test_replication.KeyReplicatorTests.test_lost",
     "leaf-certs.*": "tests.agent.certificates.test_leaf_metrics",
     "leader.replication.paused": "tests.leader.test_replication_sources.PauseTests",
+    "memberlist.framed.*": "tests.transports.test_framing.FramingTests",
     "memberlist.tls.*": "tests.transports.tls.test_packets.PacketTests",
     "probe.failing": "tests.interop.test_probe_alerts.AlertTests",
     "raft.fsm.lastRestoreDuration": "tests.agent.server.test_state_machine_metrics.RestoreTests.test_duration",

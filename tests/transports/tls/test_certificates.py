@@ -16,7 +16,8 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.net.tls.client import ClientTLS
-from txconsul.transports.tls import connection, wire
+from txconsul.transports.framing import wire
+from txconsul.transports.tls import connection
 from txconsul.transports.tls.calls import CallsOverTLS
 
 DOMAIN = "spiffe://11111111-2222-3333-4444-555555555555.consul"

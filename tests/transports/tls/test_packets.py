@@ -14,7 +14,7 @@ from txconsul.net.dialing import factory_for
 from txconsul.net.tls import handshakes
 from txconsul.steps import SLICE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Echo
-from txconsul.transports.tls import outgoing, wire
+from txconsul.transports.framing import outgoing, wire
 
 
 class PacketTests(HostsTestCase):

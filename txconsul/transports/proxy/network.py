@@ -22,9 +22,9 @@ from txconsul.net.http.proxy_handshake import TunnelProxy
 from txconsul.net.http.tunnels import ProxyError, open_tunnel
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.transports.context import TransportContext
+from txconsul.transports.framing.link import LAN_CONNECT_SECONDS, WAN_CONNECT_SECONDS
 from txconsul.transports.providers import refuse_unknown_options
 from txconsul.transports.proxy.options import OPTIONS, parse_direct_networks, read_proxy
-from txconsul.transports.tls.link import LAN_CONNECT_SECONDS, WAN_CONNECT_SECONDS
 from txconsul.transports.tls.network import GossipOverTLS
 
 #: The options of the transport C{tls} that apply here too. Those that allow plaintext do not.

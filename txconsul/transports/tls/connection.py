@@ -12,12 +12,20 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.driver import Alarm
-from txconsul.errors import Unavailable
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.transport import Creator, TLSTransport
 from txconsul.transports.context import MutualTLS
-from txconsul.transports.tls.wire import ALERT_RECORD, HANDSHAKE_RECORD, INCOMPATIBLE
+from txconsul.transports.framing.link import HandshakeRefused
+
+#: The first bytes of TLS records (RFC 8446, section 5.1). No stream of plain gossip starts with them.
+ALERT_RECORD, HANDSHAKE_RECORD = 21, 22
+#: The fatal alert C{unexpected_message}: the response to a stream without TLS.
+UNEXPECTED_MESSAGE = bytes([ALERT_RECORD, 3, 3, 0, 2, 2, 10])
+INCOMPATIBLE = (
+    "incompatible transports: this agent gossips over TLS (transport tls or proxy), and the other does not; "
+    "compare the block transports of both"
+)
 
 #: Seconds after which a connection is closed. So a certificate that has expired, or whose CA was removed, loses access.
 LIFETIME_SECONDS = 600.0
@@ -25,16 +33,12 @@ LIFETIME_SECONDS = 600.0
 CLOSING_SECONDS = 30.0
 
 
-class TLSFailed(Unavailable):
-    """There is no TLS connection with the other agent, and a new attempt would end alike. The text has the reason."""
-
-
 class GossipConnection(TLSTransport):
     """
     Adds the time limits and the errors of gossip to L{TLSTransport}.
 
     @ivar established: fires when the other side's certificate is verified; a callback must call L{attach}. It fails
-        with L{TLSFailed}, or with the reason why the connection was lost. It can be cancelled.
+        with L{HandshakeRefused}, or with the reason why the connection was lost. It can be cancelled.
     @ivar received_at: when the data arrived that is being delivered.
     """
 
@@ -51,7 +55,7 @@ class GossipConnection(TLSTransport):
             self.abortConnection()
 
     def attach(self, protocol: IProtocol) -> None:
-        """Connect a protocol, which replaces the earlier one."""
+        """Connect a protocol, after the handshake."""
         self._protocol = protocol
         protocol.makeConnection(self)
 
@@ -63,7 +67,7 @@ class GossipConnection(TLSTransport):
     def dataReceived(self, data: bytes) -> None:
         if data:
             if self._is_first_read and data[0] not in (ALERT_RECORD, HANDSHAKE_RECORD):
-                self.failVerification(Failure(TLSFailed(INCOMPATIBLE)))
+                self.failVerification(Failure(HandshakeRefused(INCOMPATIBLE)))
             self._is_first_read, self.received_at = False, self._clock.seconds()
         super().dataReceived(data)
 
@@ -71,7 +75,7 @@ class GossipConnection(TLSTransport):
         self._deadline.cancel()
         del self._deadline  # it refers to this object
         if self._reason is not None and self._reason.check(SSL.Error):
-            self._reason = Failure(TLSFailed(tls_error(self._reason, self)))
+            self._reason = Failure(HandshakeRefused(tls_error(self._reason, self)))
         super().connectionLost(reason)
 
     def loseConnection(self) -> None:

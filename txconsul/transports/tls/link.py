@@ -1,39 +1,35 @@
-"""What all connections of one link share: settings, TLS, metrics and the log."""
+"""Add mutual TLS to the connections of a link."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from ipaddress import ip_address, ip_network
+from typing import cast
 
-from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IProtocol, IReactorTime
+from twisted.internet.defer import CancelledError
+from twisted.internet.interfaces import IProtocol
+from twisted.internet.protocol import Protocol
 from twisted.internet.task import deferLater
+from twisted.python.failure import Failure
 
 from txconsul.interfaces import INetwork
-from txconsul.net.dial_errors import as_cancelled
-from txconsul.net.dialing import factory_for
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.transports.context import TransportContext
-from txconsul.transports.tls.connection import GossipConnection, TLSFailed
+from txconsul.transports.framing.incoming import AcceptedConnection
+from txconsul.transports.framing.link import FramedLink, HandshakeRefused
+from txconsul.transports.tls.connection import HANDSHAKE_RECORD, INCOMPATIBLE, UNEXPECTED_MESSAGE, GossipConnection
 
-#: The default of the option C{max_connections}.
-CONNECTIONS_MAX = 128
-#: Seconds after which a packet is of no use, and a connection that has not confirmed it counts as dead.
-LAN_PACKET_SECONDS, WAN_PACKET_SECONDS = 2.0, 6.0
-#: Seconds for a connection with its handshake.
-LAN_CONNECT_SECONDS, WAN_CONNECT_SECONDS = 5.0, 15.0
 #: Seconds between two checks whether the agent has its first certificate.
 _CERTIFICATE_SECONDS = 0.1
 
 
-class TLSLink:
+class TLSLink(FramedLink):
     """
     @ivar accepts_plaintext: whether gossip without TLS is received too.
     @ivar sends_plaintext: whether gossip is sent without TLS.
-    @ivar outgoing_max: the limit of outgoing connections for packets.
-    @ivar incoming_max: the limit of incoming ones, and also of unfinished incoming handshakes.
     """
+
+    metric_prefix = "memberlist.tls"
 
     def __init__(self, below: INetwork, context: TransportContext, options: Mapping[str, str]) -> None:
         """@raise ValueError: an option is invalid, or a certificate is missing."""
@@ -41,70 +37,52 @@ class TLSLink:
         self.sends_plaintext = _parse_boolean(options, "send_plaintext")
         if self.sends_plaintext and not self.accepts_plaintext:
             raise ValueError("send_plaintext=true needs accept_plaintext=true")
-        limit = options.get("max_connections", str(CONNECTIONS_MAX))
-        if not (limit.isascii() and limit.isdigit() and 8 <= int(limit) <= 65536):
-            raise ValueError(f"max_connections must be a number from 8 to 65536, not {limit!r}")
-        self.outgoing_max = int(limit)
-        self.incoming_max = 2 * self.outgoing_max
-
-        is_wan = context.link == "wan"
-        self.tls = context.tls.mutual("servers" if is_wan else "datacenter")
-        self.packet_seconds = WAN_PACKET_SECONDS if is_wan else LAN_PACKET_SECONDS
-        self.connect_seconds = WAN_CONNECT_SECONDS if is_wan else LAN_CONNECT_SECONDS
-        self.name = context.link
-        self.advertised = context.advertised
-        self.below = below
-        self.clock: IReactorTime = below.clock
-        self.log = ThrottledLog(self.clock, "txconsul.transports")
-        self._allowed = [ip_network(network) for network in context.allowed_networks]
+        super().__init__(below, context, options)
+        self.tls = context.tls.mutual("servers" if context.link == "wan" else "datacenter")
+        self.handshakes = context.metrics.counter("memberlist.tls.handshakes", network=context.link)
         self._handshakes = HandshakeQueue(self.clock)
 
-        metrics, network = context.metrics, context.link
-        self.handshakes = metrics.counter("memberlist.tls.handshakes", network=network)
-        self.refusals = metrics.counter("memberlist.tls.refused", network=network)
-        self.drops = metrics.counter("memberlist.tls.dropped", network=network)
-        self.evictions = metrics.counter("memberlist.tls.evicted", network=network)
-        self.incoming = metrics.level("memberlist.tls.connections", network=network, direction="incoming")
-        self.outgoing = metrics.level("memberlist.tls.connections", network=network, direction="outgoing")
+    def accept(self, incoming: AcceptedConnection, first_byte: int) -> IProtocol:
+        """Return the protocol for an accepted connection. Its first byte tells whether it has TLS."""
+        if first_byte == HANDSHAKE_RECORD:
+            return self._start_handshake(incoming) if self.tls.is_ready else incoming.refuse()
+        if self.accepts_plaintext:
+            return incoming.create_stream()
+        self.report_refusal(incoming.host, INCOMPATIBLE)
+        # The other side closes when it has read this. A close here could reset the connection before that.
+        incoming.transport.write(UNEXPECTED_MESSAGE)
+        return Protocol()
 
-    def allows(self, host: str) -> bool:
-        """Whether a member may be at an address."""
-        return not self._allowed or any(ip_address(host) in network for network in self._allowed)
+    def arrival_time(self, transport: IStreamTransport) -> float:
+        return cast(GossipConnection, transport).received_at
 
-    def report_refusal(self, host: str, reason: object) -> None:
-        """Count and log that this agent or the other has refused a connection."""
-        self.refusals.add()
-        text = "gossip ({link}) with {host} is refused: {reason}"
-        self.log.warn((host, str(reason)), text, link=self.name, host=host, reason=reason)
+    def _start_handshake(self, incoming: AcceptedConnection) -> GossipConnection:
+        def on_established(_: None) -> None:
+            self.handshakes.add()
+            connection.attach(incoming.expect_greeting())
 
-    def create_incoming(self) -> GossipConnection:
-        """Create the TLS of an accepted connection."""
-        return GossipConnection(self.tls, self._handshakes, self.clock, is_client=False)
+        def on_failed(reason: Failure) -> None:
+            if reason.check(HandshakeRefused):
+                self.report_refusal(incoming.host, reason.getErrorMessage())
 
-    def dial(self, description: str, greeting: bytes, protocol: IProtocol) -> Deferred[None]:
-        """
-        Connect a protocol, after a handshake and a greeting.
+        connection = GossipConnection(self.tls, self._handshakes, self.clock, is_client=False)
+        connection.established.addCallbacks(on_established, on_failed)
+        return connection
 
-        @return: a Deferred that can be cancelled.
-        """
-        dialing = Deferred.fromCoroutine(self._dial(description, greeting, protocol))
-        return dialing.addErrback(as_cancelled).addTimeout(self.connect_seconds, self.clock)  # type: ignore[return-value]
-
-    async def _dial(self, description: str, greeting: bytes, protocol: IProtocol) -> None:
+    async def _connect(self, description: str, protocol: Protocol) -> None:
         try:
             while not self.tls.is_ready:
                 await deferLater(self.clock, _CERTIFICATE_SECONDS)
         except CancelledError:
-            raise TLSFailed("this agent has no certificate yet") from None
+            raise HandshakeRefused("this agent has no certificate yet") from None
         connection = GossipConnection(self.tls, self._handshakes, self.clock, is_client=True)
         try:
-            await self.below.connect(description, factory_for(lambda: connection))
+            await super()._connect(description, connection)
         except Exception:
             connection.established.addErrback(lambda _: None).cancel()
             raise
         await connection.established
         self.handshakes.add()
-        connection.write(greeting)
         connection.attach(protocol)
 
 

@@ -12,14 +12,14 @@ from collections.abc import Callable
 
 from twisted.internet import error
 from twisted.internet.defer import Deferred, TimeoutError
-from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.interfaces import IDelayedCall, IProtocol
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from txconsul.net.dialing import DialTarget
-from txconsul.transports.tls.connection import GossipConnection, TLSFailed
-from txconsul.transports.tls.link import TLSLink
-from txconsul.transports.tls.wire import PACKETS, Address, encode_packet, encode_sender
+from txconsul.net.dialing import DialTarget, factory_for
+from txconsul.net.interfaces import IStreamTransport
+from txconsul.transports.framing.link import FramedLink, HandshakeRefused
+from txconsul.transports.framing.wire import PACKETS, Address, encode_packet, encode_sender
 
 #: Unconfirmed packets for one destination, and their bytes. Further ones are dropped.
 UNCONFIRMED_MAX, UNCONFIRMED_BYTES_MAX = 512, 1 << 17
@@ -29,10 +29,10 @@ IDLE_SECONDS = 240.0
 RETRY_SECONDS = 0.5
 
 
-class TLSPacketSender:
+class FramedPacketSender:
     """@ivar destinations: by address, the least recently used first."""
 
-    def __init__(self, link: TLSLink, own_address: Address, on_refused: Callable[[Address], object]) -> None:
+    def __init__(self, link: FramedLink, own_address: Address, on_refused: Callable[[Address], object]) -> None:
         """@param on_refused: called if nothing listens at an address."""
         self.link = link
         self.greeting = PACKETS + encode_sender(own_address)
@@ -64,7 +64,7 @@ class PacketQueue:
     @ivar waited: the seconds that the last packet waited before it was sent.
     """
 
-    def __init__(self, sender: TLSPacketSender, address: Address) -> None:
+    def __init__(self, sender: FramedPacketSender, address: Address) -> None:
         self.waited = 0.0
         self._sender = sender
         self._link = sender.link
@@ -72,8 +72,8 @@ class PacketQueue:
         self._packets: deque[tuple[float, bytes]] = deque()
         self._bytes = 0
         self._protocol: _SendingProtocol | None = None
-        self._dialing: Deferred[None] | None = None
-        self._connection: GossipConnection | None = None
+        self._dialing: Deferred[IProtocol] | None = None
+        self._connection: IStreamTransport | None = None
         self._has_confirmed = False
         self._timer: IDelayedCall | None = None
 
@@ -102,7 +102,7 @@ class PacketQueue:
             self._remove_oldest()
             self._link.drops.add()
 
-    def on_connected(self, connection: GossipConnection) -> None:
+    def on_connected(self, connection: IStreamTransport) -> None:
         """The handshake is done."""
         self._connection, self._dialing = connection, None
         self._drop_stale()
@@ -122,7 +122,7 @@ class PacketQueue:
             self._reconnect()
             return
         self.close()
-        if reason.check(TLSFailed):
+        if reason.check(HandshakeRefused):
             self._link.report_refusal(self._address[0], reason.getErrorMessage())
         elif reason.check(error.ConnectionRefusedError):
             self._sender.on_refused(self._address)
@@ -139,7 +139,7 @@ class PacketQueue:
         self._has_confirmed = False
         protocol = self._protocol = _SendingProtocol(self)
         dialing = self._dialing = self._link.dial(
-            DialTarget(*self._address).description(), self._sender.greeting, protocol
+            DialTarget(*self._address).description(), self._sender.greeting, factory_for(lambda: protocol)
         )
         dialing.addErrback(protocol.connectionLost)
 
@@ -191,7 +191,7 @@ class PacketQueue:
 class _SendingProtocol(Protocol):
     """One connection of a destination. @ivar destination: None once that has given up this connection."""
 
-    transport: GossipConnection
+    transport: IStreamTransport
 
     def __init__(self, destination: PacketQueue) -> None:
         self.destination: PacketQueue | None = destination

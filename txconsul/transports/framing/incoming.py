@@ -11,10 +11,10 @@ from zope.interface import implementer
 
 from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import host_of
-from txconsul.transports.tls import wire
-from txconsul.transports.tls.connection import GossipConnection, TLSFailed
-from txconsul.transports.tls.link import TLSLink
+from txconsul.transports.framing import wire
+from txconsul.transports.framing.link import FramedLink
 
 #: Seconds after which an unfinished handshake must make room for a new one, if there are too many.
 SLOW_HANDSHAKE_SECONDS = 1.0
@@ -27,6 +27,7 @@ class Acceptor(Factory):
     """
     The factory of a port.
 
+    @ivar accept: returns the protocol for a connection and its first byte.
     @ivar streams: makes the protocols of streams; None to refuse them.
     @ivar deliver: None to refuse packets.
     @ivar unknown: the connections that have not yet said what they carry, the oldest first.
@@ -35,11 +36,12 @@ class Acceptor(Factory):
 
     noisy = False
 
-    def __init__(self, link: TLSLink) -> None:
+    def __init__(self, link: FramedLink, accept: Callable[[AcceptedConnection, int], IProtocol]) -> None:
         self.link = link
+        self.accept = accept
         self.streams: IProtocolFactory | None = None
         self.deliver: Deliver | None = None
-        self.unknown: dict[_Incoming, None] = {}
+        self.unknown: dict[AcceptedConnection, None] = {}
         self.receiving: dict[_ReceivingProtocol, None] = {}
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:
@@ -51,7 +53,7 @@ class Acceptor(Factory):
             if not oldest.is_slow:
                 return None
             oldest.abort()
-        return _Incoming(self, addr)
+        return AcceptedConnection(self, addr)
 
     def close_packets(self) -> None:
         """Receive no more packets."""
@@ -65,8 +67,8 @@ class Acceptor(Factory):
             incoming.abort()
 
 
-class _Incoming(Protocol):
-    """An accepted TCP connection. Its first byte tells whether it has TLS."""
+class AcceptedConnection(Protocol):
+    """A connection of the port. It has a time limit until it has said what it carries."""
 
     transport: IStreamTransport
 
@@ -74,7 +76,7 @@ class _Incoming(Protocol):
         self._acceptor = acceptor
         self._link = acceptor.link
         self._peer = peer
-        self._host = strip_ipv4_mapping(host_of(peer)).partition("%")[0]
+        self.host = strip_ipv4_mapping(host_of(peer)).partition("%")[0]
         self._protocol: IProtocol | None = None
 
     def connectionMade(self) -> None:
@@ -88,8 +90,10 @@ class _Incoming(Protocol):
         return self._protocol is None or self._link.clock.seconds() - self._accepted_at >= SLOW_HANDSHAKE_SECONDS
 
     def dataReceived(self, data: bytes) -> None:
+        if not data:
+            return
         if self._protocol is None:
-            self._protocol = self._choose_protocol(data[0])
+            self._protocol = self._acceptor.accept(self, data[0])
             self._protocol.makeConnection(self.transport)
         self._protocol.dataReceived(data)
 
@@ -109,63 +113,45 @@ class _Incoming(Protocol):
         if self._timeout.active():
             self._timeout.cancel()
 
-    def _choose_protocol(self, first_byte: int) -> IProtocol:
-        if first_byte == wire.HANDSHAKE_RECORD:
-            if not self._link.tls.is_ready:
-                return self._refuse()
-            connection = self._link.create_incoming()
-            connection.established.addCallbacks(lambda _: self._on_established(connection), self._on_failed)
-            return connection
-        if self._link.accepts_plaintext:
-            return self._create_stream()
-        self._link.report_refusal(self._host, wire.INCOMPATIBLE)
-        # The other side closes when it has read this. A close here could reset the connection before that.
-        self.transport.write(wire.UNEXPECTED_MESSAGE)
-        return Protocol()
-
-    def _on_established(self, connection: GossipConnection) -> None:
-        self._link.handshakes.add()
-        connection.attach(_Greeting(self))
-
-    def _on_failed(self, reason: Failure) -> None:
-        if reason.check(TLSFailed):
-            self._link.report_refusal(self._host, reason.getErrorMessage())
+    def expect_greeting(self) -> IProtocol:
+        """Return a protocol that reads what the connection carries."""
+        return _Greeting(self)
 
     def choose_by_greeting(self, data: bytes) -> tuple[IProtocol, bytes] | None:
-        """Return the protocol for the first bytes inside TLS, and the bytes for it; None if more are needed."""
+        """Return the protocol for a greeting, and the bytes for it; None if more are needed."""
         kind, rest = data[: len(wire.STREAM)], data[len(wire.STREAM) :]
         if len(kind) < len(wire.STREAM) or (kind == wire.PACKETS and len(rest) < wire.SENDER.size):
             return None
         if kind == wire.STREAM:
-            return self._create_stream(), rest
+            return self.create_stream(), rest
         if kind != wire.PACKETS:
-            self._link.report_refusal(self._host, "incompatible transports: it sends an unknown format inside TLS")
-            return self._refuse(), b""
+            self._link.report_refusal(self.host, "incompatible transports: it sends an unknown format")
+            return self.refuse(), b""
         if self._acceptor.deliver is None:
-            return self._refuse(), b""
+            return self.refuse(), b""
         self._end_unknown()
         host, port = wire.decode_sender(rest[: wire.SENDER.size])
         # A connection from outside the allowed networks must not pass for one from inside.
-        sender = (host if host and self._link.allows(self._host) else self._host, port)
+        sender = (host if host and self._link.allows(self.host) else self.host, port)
         return _ReceivingProtocol(self._acceptor, sender), rest[wire.SENDER.size :]
 
-    def _create_stream(self) -> IProtocol:
+    def create_stream(self) -> IProtocol:
+        """Return the protocol for a stream."""
         self._end_unknown()
         streams = self._acceptor.streams
         protocol = None if streams is None else streams.buildProtocol(self._peer)
-        return self._refuse() if protocol is None else protocol
+        return self.refuse() if protocol is None else protocol
 
-    def _refuse(self) -> IProtocol:
+    def refuse(self) -> IProtocol:
+        """Close the connection, and return a protocol that ignores its data."""
         self.abort()
         return Protocol()
 
 
-class _Greeting(Protocol):
-    """Reads the first bytes inside TLS, and hands the connection over."""
+class _Greeting(ProtocolSwitch):
+    """Reads the greeting, and hands the connection over."""
 
-    transport: GossipConnection
-
-    def __init__(self, incoming: _Incoming) -> None:
+    def __init__(self, incoming: AcceptedConnection) -> None:
         self._incoming = incoming
         self._data = b""
 
@@ -173,17 +159,15 @@ class _Greeting(Protocol):
         self._data += data
         choice = self._incoming.choose_by_greeting(self._data)
         if choice is not None:
-            protocol, rest = choice
-            self.transport.attach(protocol)
-            if rest:
-                protocol.dataReceived(rest)
+            self._data = b""
+            self.hand_over(*choice)
 
 
 @implementer(IPushProducer)
 class _ReceivingProtocol(Protocol):
     """Receives the packets of one sender, and confirms them."""
 
-    transport: GossipConnection
+    transport: IStreamTransport
 
     def __init__(self, acceptor: Acceptor, sender: wire.Address) -> None:
         self._acceptor = acceptor
@@ -213,7 +197,7 @@ class _ReceivingProtocol(Protocol):
             packet = bytes(buffer[wire.PACKET_HEADER.size : end])
             del buffer[:end]
             count += 1
-            acceptor.deliver(packet, self._sender, microseconds / 1e6, self.transport.received_at)
+            acceptor.deliver(packet, self._sender, microseconds / 1e6, acceptor.link.arrival_time(self.transport))
         self.transport.write(wire.CONFIRMATION * count)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:

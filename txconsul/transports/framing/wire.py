@@ -1,5 +1,5 @@
 """
-What agents send inside TLS.
+The format of streams and packets on a connection.
 
 Source: docs/internals/wire/gossip.md, section 8.
 """
@@ -12,11 +12,6 @@ from struct import Struct
 #: A host and a port.
 Address = tuple[str, int]
 
-#: The first bytes of TLS records (RFC 8446, section 5.1). No stream of plain gossip starts with them.
-ALERT_RECORD, HANDSHAKE_RECORD = 21, 22
-#: The fatal alert C{unexpected_message}: the response to a stream without TLS.
-UNEXPECTED_MESSAGE = bytes([ALERT_RECORD, 3, 3, 0, 2, 2, 10])
-
 #: The first bytes of a connection: the format, its version, and what follows.
 STREAM, PACKETS = b"txg1S", b"txg1P"
 #: The listening address of the sender, after L{PACKETS}.
@@ -27,11 +22,6 @@ PACKET_HEADER = Struct("!HI")
 CONFIRMATION = b"\x06"
 #: As for UDP over IPv4.
 PACKET_BYTES_MAX = 65507
-
-INCOMPATIBLE = (
-    "incompatible transports: this agent gossips over TLS (transport tls or proxy), and the other does not; "
-    "compare the block transports of both"
-)
 
 
 def encode_sender(address: Address) -> bytes:
