@@ -5,9 +5,9 @@ from __future__ import annotations
 from twisted.internet.protocol import Protocol
 from twisted.protocols.policies import ProtocolWrapper, WrappingFactory
 from twisted.python.components import proxyForInterface
-from zope.interface import implementer
+from zope.interface import alsoProvides, implementer
 
-from txconsul.interfaces import INetwork, ITransportProvider
+from txconsul.interfaces import INetwork, ISinglePortNetwork, ITransportProvider
 
 
 class Minimal(Protocol):
@@ -65,3 +65,49 @@ class Wrapping:
         if options:
             raise ValueError("it has no options")
         return WrappedNetwork(below, self._wrapper)
+
+
+class Encoded(ProtocolWrapper):
+    """Flips a bit of each byte, so both sides need it."""
+
+    table = bytes(byte ^ 0x80 for byte in range(256))
+
+    def write(self, data):
+        self.transport.write(bytes(data).translate(self.table))
+
+    def writeSequence(self, pieces):
+        self.write(b"".join(pieces))
+
+    def dataReceived(self, data):
+        self.wrappedProtocol.dataReceived(data.translate(self.table))
+
+
+class EncodedOrPlain(Encoded):
+    """Accepts connections of both kinds. The first bytes of agents are below 128."""
+
+    is_decided = False
+
+    def dataReceived(self, data):
+        if not self.is_decided and data[0] < 0x80:
+            self.table = None
+        self.is_decided = True
+        super().dataReceived(data)
+
+
+@implementer(ITransportProvider)
+class SinglePortEncoding:
+    """Carries C{wan} alone. Its options C{accept=plain} and C{send=plain} are for changing a running federation."""
+
+    name = "single"
+
+    def network(self, options, below, context):
+        if set(options) - {"accept", "send"}:
+            raise ValueError("unknown option")
+
+        class Network(WrappedNetwork):
+            listen = WrappedNetwork(below, EncodedOrPlain if "accept" in options else Encoded).listen
+
+        network = Network(below, ProtocolWrapper if "send" in options else Encoded)
+        if context.traffic == "gossip":
+            alsoProvides(network, ISinglePortNetwork)
+        return network

@@ -76,16 +76,16 @@ class Dialer:
         secure: Secure,
         *,
         bind_address: str = "",
-        network_to: Callable[[str], INetwork] | None = None,
+        network_to: Callable[[Peer], INetwork] | None = None,
     ) -> None:
         """
         @param network: an L{INetwork<txconsul.interfaces.INetwork>}.
         @param secure: called for each connection.
         @param bind_address: the local address of connections; empty for the system's choice.
-        @param network_to: returns the network that reaches a datacenter; by default C{network} reaches all.
+        @param network_to: returns the network that reaches a server; by default C{network} reaches all.
         """
         self._network = network
-        self._network_to = network_to or (lambda datacenter: network)
+        self._network_to = network_to or (lambda peer: network)
         self._warnings = ThrottledLog(network.clock)
         self._secure = secure
         self._bind_address = bind_address
@@ -121,7 +121,7 @@ class Dialer:
         @return: a Deferred firing when the protocol is connected, or failing with L{ServerUnreachable}. With TLS, it
             fires when this side has verified the other's certificate. The other side may still refuse this one later.
         """
-        network = self._network_to(peer.datacenter)
+        network = self._network_to(peer)
         if IServerNetwork.providedBy(network) and kind in ALPN_NAMES:
             connected: Deferred[object] = network.connect_to_server(
                 peer.name, peer.datacenter, ALPN_NAMES[kind], factory_for(lambda: protocol)

@@ -139,7 +139,7 @@ class Router:
     """
     All known servers.
 
-    @ivar own: this agent's name in each pool, if it is a server. It needs no ping.
+    @ivar own: this agent's name, if it is a server. It needs no ping.
     @ivar suspected: the servers that do not respond, by datacenter and address.
     @ivar given_up: those of them for which requests wait no longer.
     @ivar cut_off: the datacenters whose servers are suspected here, while another server of this one reaches them.
@@ -190,7 +190,7 @@ class Router:
             self._local.remove(server.name)
 
     def wan_changed(self, server: RoutableServer, is_present: bool, now: float) -> None:
-        """A server of any datacenter was added, or has left. Failed ones are kept: see L{failed}."""
+        """A server of another datacenter was added, or has left. Failed ones are kept: see L{failed}."""
         area = self._wide.get(server.datacenter)
         if is_present:
             if area is None:

@@ -77,7 +77,8 @@ class TransportContext:
     @ivar link: the key in the block C{transports}.
     @ivar traffic: what the network carries. C{gossip} has datagrams and streams at one port. C{calls} are connections
         to server ports; the agent adds TLS to them. C{requests} come from clients, by HTTP, DNS and gRPC. The link
-        C{wan} has one network for gossip and one for calls. That for calls only connects: they arrive on C{rpc}.
+        C{wan} has one network for gossip and one for calls. That for calls only connects: they arrive on C{rpc}, or
+        at the port of that for gossip if it provides L{ISinglePortNetwork<txconsul.interfaces.ISinglePortNetwork>}.
     @ivar server_at: returns the server of the WAN pool whose gossip port or server port is at a host and a port; None
         if there is none. With it, a transport can choose a route by datacenter.
     @ivar advertised: for gossip, the host and the port at which others reach this agent; otherwise None.

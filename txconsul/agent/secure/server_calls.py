@@ -141,3 +141,15 @@ async def configured_servers(configuration: AgentConfiguration, network: INetwor
     start = program_starter(network.clock)
     joins = await resolve_entries(configuration.retry_join, configuration, network, start, keep_ports=False)
     return addresses + [join_address(split_address(join)[0], port) for join in joins for port in sorted(ports)]
+
+
+async def wan_gossip_addresses(configuration: AgentConfiguration, network: INetwork, known: Iterable[str]) -> list[str]:
+    """
+    Return where another datacenter's servers may be called if they have changed to a transport with a single port: at
+    the entries of C{retry_join_wan}, and at all hosts with this server's C{ports.serf_wan}.
+
+    @param known: their former RPC addresses.
+    """
+    start = program_starter(network.clock)
+    joins = await resolve_entries(configuration.retry_join_wan, configuration, network, start, keep_ports=True)
+    return [join_address(split_address(one)[0], configuration.ports.serf_wan) for one in (*known, *joins)] + joins

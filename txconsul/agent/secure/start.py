@@ -21,7 +21,7 @@ from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_
 from txconsul.agent.secure.given_invitation import check_invitation, read_invitation
 from txconsul.agent.secure.identity import check_identity
 from txconsul.agent.secure.secured_agent import SecuredAgent
-from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
+from txconsul.agent.secure.server_calls import SetupCalls, configured_servers, wan_gossip_addresses
 from txconsul.agent.server.stores import Stores
 from txconsul.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -29,7 +29,7 @@ from txconsul.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.connect.agents_authority import credentials_for, new_founding, new_private_key
 from txconsul.connect.known_datacenters import as_secondary
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
-from txconsul.interfaces import INetwork
+from txconsul.interfaces import INetwork, ISinglePortNetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.secure.cluster import CLIENT, DATACENTER, SERVER, Founding, ServerCopy, encode
 from txconsul.records.secure.invitation import Invitation, node_name_problem
@@ -228,6 +228,8 @@ class SecuredStart:
             addresses = rng.sample(invitation.addresses, len(invitation.addresses))
             if attempt > 1:
                 addresses += await configured_servers(configuration, network, addresses)
+                if invitation.new_datacenter and ISinglePortNetwork.providedBy(links.wan_gossip):
+                    addresses += await wan_gossip_addresses(configuration, network, invitation.addresses)
             try:
                 return await calls.first_response(addresses, request, expected, trusts_refusals=True)
             except TxconsulError as error:

@@ -104,7 +104,8 @@ class WANMembers:
         Return further addresses at which the servers of the datacenter C{known} may be found.
 
         Each host of the setting C{retry_join_wan} is combined with the last known RPC ports of those servers, and with
-        this server's own RPC port.
+        this server's own RPC port. If this server has changed to or from a transport with a single port, those servers
+        may have changed too, so their other port is added.
         """
         configuration, network = self._configuration, self._network
         start = program_starter(network.clock)
@@ -112,6 +113,13 @@ class WANMembers:
         ports = {split_address(server.rpc)[1] for server in known.servers if server.rpc} | {configuration.ports.server}
         own = {server.rpc for server in self.own_servers()}
         addresses = [join_address(split_address(join)[0], port) for join in joins for port in sorted(ports)]
+        if any(server.rpc and server.rpc == server.wan for server in self.own_servers()):
+            addresses += [server.wan for server in known.servers if server.wan]
+        else:
+            hosts = [
+                split_address(server.rpc)[0] for server in known.servers if server.rpc and server.rpc == server.wan
+            ]
+            addresses += [join_address(host, configuration.ports.server) for host in hosts]
         return [address for address in addresses if address not in own]
 
     async def join(self, report: DatacenterReport) -> None:

@@ -23,11 +23,13 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.cli.commands.tls.certificates import CLIENT_AUTH, SERVER_AUTH, new_authority, read_authority, save
 from txconsul.configuration import agent_flags, load
 from txconsul.embedding import make_agent
-from txconsul.interfaces import INetwork, ITransportProvider
+from txconsul.interfaces import INetwork, ISinglePortNetwork, ITransportProvider
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.http.client import request
 from txconsul.net.interfaces import IReactor
+from txconsul.rpc.dialer import DIAL_TIMEOUT
 from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
 from txconsul.testing.free_ports import LOOPBACK, FreePorts
@@ -44,6 +46,10 @@ _TRAFFIC: Mapping[Link, Sequence[Traffic]] = {
 #: The default size of gossip's largest packet.
 _PACKET_BYTES = 1400
 _ECHO: Factory[Any] = Factory.forProtocol(Echo)
+_TWO_WAYS = (
+    "A transport that changes the bytes on wan has two ways: its network for WAN gossip provides ISinglePortNetwork, or"
+    " it is set on the link rpc as well (add rpc to links)"
+)
 
 
 def _server_settings(directory: Path, node_name: str, datacenter: str) -> dict[str, Any]:
@@ -131,12 +137,12 @@ class TransportContract(StreamContract):
     Tests of an L{ITransportProvider<txconsul.interfaces.ITransportProvider>}. Mix this into a trial C{TestCase}.
 
     Two servers with certificates talk over each link, on a simulated network. Add other hosts that the transport needs,
-    such as a proxy, to C{self.wire} in C{setUp}. As in an agent, calls of the link C{wan} arrive on the default
-    network, and clients connect from it.
+    such as a proxy, to C{self.wire} in C{setUp}. As in an agent, calls of the link C{wan} arrive at the gossip port
+    of an C{ISinglePortNetwork}, and otherwise on the link C{rpc}. Clients connect from the default network.
 
     @ivar options: valid options.
     @ivar bad_options: options that must be refused.
-    @ivar links: those that the transport can carry.
+    @ivar links: those on which the transport is set, all at once.
     @ivar reactor: set it to the global reactor if the transport opens sockets itself. The tests then run on loopback.
     """
 
@@ -159,7 +165,7 @@ class TransportContract(StreamContract):
     def _ways_to_connect(self, *, with_flow_control: bool) -> list[Connect]:
         async def connect(use: tuple[Link, Traffic], factory: Factory) -> Collector:
             caller, callee = await self._open_link(*use, factory)
-            return await self._result(self._connect(caller, *callee.address), "connect")
+            return await self._connect(caller, callee)
 
         return [partial(connect, use) for use in self._uses() if not with_flow_control or use[1] != "gossip"]
 
@@ -186,8 +192,9 @@ class TransportContract(StreamContract):
         self.addCleanup(free.close)
         return map(free.port, range(1, 100))
 
-    def _context(self, side: int, link: Link, traffic: Traffic, port: int = 8301) -> TransportContext:
-        datacenter = "dc2" if link == "wan" and side else "dc1"
+    def _context(
+        self, side: int, link: Link, traffic: Traffic, port: int = 8301, datacenter: str = "dc1"
+    ) -> TransportContext:
         if (side, datacenter) not in self._contexts:
             self._contexts[side, datacenter] = server_context(
                 self._directory, f"node{side + 1}", datacenter, link, traffic
@@ -198,39 +205,82 @@ class TransportContract(StreamContract):
     def _uses(self) -> list[tuple[Link, Traffic]]:
         return [(link, traffic) for link in self.links for traffic in _TRAFFIC[link]]
 
+    def _receiver_of_wan_calls(self) -> tuple[Link, Traffic] | None:
+        """Return the network at which the calls of another datacenter arrive; None for the default one."""
+        gossip = self.make_provider().network(dict(self.options), self._hosts[0][0], self._context(0, "wan", "gossip"))
+        if ISinglePortNetwork.providedBy(gossip):
+            return "wan", "gossip"
+        return ("rpc", "calls") if "rpc" in self.links else None
+
+    async def _check_wan_calls(self) -> None:
+        """Fail with advice if calls arrive on the default network, and cannot be understood there."""
+        if "wan" not in self.links or self._receiver_of_wan_calls() is not None:
+            return
+        client, server, data = Collector(), Collector(), payload(100)
+        caller, callee = self._new_end(0, ("wan", "calls"), "dc1"), self._new_end(1, None, "dc2")
+        await self._listen(callee, factory_for(lambda: server))
+        connecting, failures = self._dial(caller, *callee.address, client), list[Failure]()
+        connecting.addCallback(lambda _: client.transport.write(data)).addErrback(failures.append)
+        what = f"calls must arrive unchanged at a server port without the transport. {_TWO_WAYS}"
+        try:
+            await self._until(lambda: failures or server.data == data or not data.startswith(server.data), what)
+            self.assertTrue(server.data == data, "; ".join([what, *map(Failure.getErrorMessage, failures)]))
+        finally:
+            connecting.cancel()
+            await self._end(client, server)
+            await self._close(callee)
+
+    def _new_end(self, side: int, use: tuple[Link, Traffic] | None, datacenter: str) -> _End:
+        """Make one side of a link. @param use: None for the default network."""
+        (network, host), port = self._hosts[side], next(self._ports)
+        if use is not None:
+            context = self._context(side, *use, port, datacenter)
+            network = self.make_provider().network(dict(self.options), network, context)
+        end = _End(network, host, port, use is not None and use[1] == "gossip", _Packets(), [])
+        self.addCleanup(lambda: Deferred.fromCoroutine(self._close(end)))
+        return end
+
     async def _open_link(self, link: Link, traffic: Traffic, factory: Factory = _ECHO) -> tuple[_End, _End]:
-        """The side that connects, and the side that accepts."""
-        plain_side = {("wan", "calls"): 1, ("clients", "requests"): 0}.get((link, traffic))
-        ends = []
-        for side, (network, host) in enumerate(self._hosts):
-            port = next(self._ports)
-            if side != plain_side:
-                network = self.make_provider().network(
-                    dict(self.options), network, self._context(side, link, traffic, port)
-                )
-            end = _End(network, host, port, traffic == "gossip", _Packets(), [])
-            self.addCleanup(lambda opened: Deferred.fromCoroutine(self._close(opened)), end)
-            if side or end.has_datagrams:
-                await self._listen(end, factory)
-            ends.append(end)
-        return ends[0], ends[1]
+        """Return the side that connects, and the side that accepts."""
+        receiver: tuple[Link, Traffic] | None = (link, traffic)
+        if receiver == ("wan", "calls"):
+            await self._check_wan_calls()
+            receiver = self._receiver_of_wan_calls()
+        caller = self._new_end(0, None if link == "clients" else (link, traffic), "dc1")
+        callee = self._new_end(1, receiver, "dc2" if link == "wan" else "dc1")
+        if caller.has_datagrams:
+            await self._listen(caller, factory)
+        await self._listen(callee, factory)
+        return caller, callee
 
     async def _listen(self, end: _End, factory: Factory = _ECHO) -> None:
         where = f"{end.port}:interface={end.host}"
-        end.ports.append(await self._result(end.network.listen(f"tcp:{where}", factory), "listen"))
+        end.ports.append(await self._call(end.network, "listen", f"tcp:{where}", factory))
         if end.has_datagrams:
-            end.ports.append(await self._result(end.network.datagrams(f"udp:{where}", end.packets), "datagrams"))
+            end.ports.append(await self._call(end.network, "datagrams", f"udp:{where}", end.packets))
 
     async def _close(self, end: _End) -> None:
         while end.ports:
-            await self._result(maybeDeferred(end.ports.pop(0).stopListening), "stopListening")
+            await self._call(end.ports.pop(0), "stopListening")
 
-    def _connect(self, end: _End, host: str, port: int) -> Deferred[Collector]:
-        connected: Deferred[Collector] = end.network.connect(f"tcp:{host}:{port}", Factory.forProtocol(Collector))
-        return connected
+    async def _call(self, target: object, method: str, *arguments: object) -> Any:
+        """Call a method that returns a Deferred, a coroutine or a plain value, and return its result."""
+        return await self._result(maybeDeferred(getattr(target, method), *arguments), method)
+
+    def _dial(self, end: _End, host: str, port: int, client: Collector) -> Deferred[object]:
+        """Start to connect, with the description that agents use for gossip or for calls."""
+        more = "" if end.has_datagrams else f":timeout={DIAL_TIMEOUT:g}:bindAddress={end.host}"
+        description = DialTarget(host, port).description() + more
+        return maybeDeferred(end.network.connect, description, factory_for(lambda: client))
+
+    async def _connect(self, caller: _End, callee: _End) -> Collector:
+        client = Collector()
+        await self._result(self._dial(caller, *callee.address, client), "connect")
+        self.assertTrue(client.connected, "connect has fired before its protocol was connected")
+        return client
 
     async def _echo(self, caller: _End, callee: _End, data: bytes) -> None:
-        client = await self._result(self._connect(caller, *callee.address), "connect")
+        client = await self._connect(caller, callee)
         client.transport.write(data)
         client.transport.writeSequence([b"b", b"ye"])
         received = await self._result(client.ended, "the connection ends")
@@ -240,15 +290,15 @@ class TransportContract(StreamContract):
 
     def test_interfaces(self) -> None:
         """The name is one word. Making a network opens nothing, since that is also done to validate."""
-        provider = self.make_provider()
+        provider, timers = self.make_provider(), self.clock.getDelayedCalls()
         verifyObject(ITransportProvider, provider)
         self.assertRegex(provider.name, r"\A[^\s=]+\Z")
         below = _Unused(self._hosts[0][0])
         for link, traffic in self._uses():
             network = provider.network(dict(self.options), below, self._context(0, link, traffic))
-            verifyObject(INetwork, network)
+            verifyObject(INetwork, network, tentative=True)
             self.assertLess(abs(network.clock.seconds() - below.clock.seconds()), PATIENCE_SECONDS, "another clock")
-        self.assertEqual((below.opened, self.clock.getDelayedCalls()), ([], []))
+        self.assertEqual((below.opened, self.clock.getDelayedCalls()), ([], timers))
 
     def test_badOptions(self) -> None:
         """An unknown option is refused, and so are those of C{bad_options}."""
@@ -265,22 +315,24 @@ class TransportContract(StreamContract):
         """A connection to a closed port fails, or ends without data."""
         for use in self._uses():
             caller, callee = await self._open_link(*use)
-            ended = self._connect(caller, callee.host, next(self._ports)).addCallback(lambda client: client.ended)
-            self.assertEqual(await self._result(ended.addErrback(lambda _: b""), "the connection fails"), b"")
+            client = Collector()
+            connecting = self._dial(caller, callee.host, next(self._ports), client)
+            if not isinstance(await self._result_or_failure(connecting, "connect fails"), Failure):
+                self.assertEqual(await self._result(client.ended, "the connection ends"), b"")
 
     async def test_portInUse(self) -> None:
-        """A port that is in use is refused with C{CannotListenError}."""
+        """A port that is in use is refused with C{CannotListenError} or an C{OSError}."""
         for use in self._uses():
             _, end = await self._open_link(*use)
-            second = end.network.listen(f"tcp:{end.port}:interface={end.host}", _ECHO)
-            await self._result(self.assertFailure(second, CannotListenError), "listen fails")
+            second = maybeDeferred(end.network.listen, f"tcp:{end.port}:interface={end.host}", _ECHO)
+            await self._result(self.assertFailure(second, CannotListenError, OSError), "listen fails")
 
     async def test_resolve(self) -> None:
         """An address resolves to itself."""
         for use in self._uses():
             for end in await self._open_link(*use):
-                self.assertEqual(await self._result(end.network.resolve(end.host), "resolve"), end.host)
-                self.assertEqual(await self._result(end.network.resolve_all(end.host), "resolve_all"), [end.host])
+                self.assertEqual(await self._call(end.network, "resolve", end.host), end.host)
+                self.assertEqual(await self._call(end.network, "resolve_all", end.host), [end.host])
 
     async def _exchange_packets(self, first: _End, second: _End) -> None:
         packets = [b"\0", b"second", payload(_PACKET_BYTES)]
@@ -351,8 +403,9 @@ class TransportContract(StreamContract):
         deadline = network.clock.seconds() + PATIENCE_SECONDS / 2
         for datacenter in ("dc1", "dc2"):
             outcome: Any = None
+            hint = f". {_TWO_WAYS}" if datacenter == "dc2" and "rpc" not in self.links else ""
             while getattr(outcome, "status", 0) != 200:
-                self.assertLess(network.clock.seconds(), deadline, f"no write reaches {datacenter}: {outcome}")
+                self.assertLess(network.clock.seconds(), deadline, f"no write reaches {datacenter}: {outcome}{hint}")
                 await self._sleep(0.1)
                 for raise_failure in agents:
                     raise_failure()

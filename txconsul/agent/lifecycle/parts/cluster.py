@@ -14,11 +14,13 @@ from txconsul.agent.links import Links, make_links
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.pools.metrics import PoolMetrics
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
 from txconsul.agent.requests.routing import Routing
 from txconsul.interfaces import ISinglePortNetwork
-from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.serf.server_members import server_of
 
 if TYPE_CHECKING:
     from txconsul.agent.checks.programs import Start
@@ -102,9 +104,7 @@ class ClusterParts:
             self.tls.outgoing,
             bind_address=configuration.rpc_source_address,
             # The limits are for listeners only, and their wrapper would hide that a network is an IServerNetwork.
-            network_to=lambda datacenter: (
-                links.rpc if datacenter in ("", configuration.datacenter) else unlimited.wan_calls
-            ),
+            network_to=lambda peer: unlimited.wan_calls if self._is_on_wan_link(peer) else links.rpc,
         )
         rng = environment.fork_random()
         self.routing = Routing(
@@ -122,6 +122,16 @@ class ClusterParts:
         self.primaries = PrimaryComparison(pools, self.routing, basic.clock)
         if pools.wan is not None:
             self.primaries.setServiceParent(basic.parent)
+
+    def _is_on_wan_link(self, peer: Peer) -> bool:
+        """Return whether a server is in another datacenter, or is called at its WAN gossip port, as the doctor may."""
+        if peer.datacenter not in ("", self._basic.configuration.datacenter):
+            return True
+        node = None if self.pools.wan is None else self.pools.wan.node
+        member = None if node is None else node.members.get(wan_name_of(peer.name, peer.datacenter))
+        if member is None or (server := server_of(member)) is None:
+            return False
+        return server.port == member.port and server.address == peer.address
 
     def federate_by_gateways(self, store: Store, start: Start) -> None:
         """Reach other datacenters through the mesh gateways in a server's catalog. @param start: starts programs."""

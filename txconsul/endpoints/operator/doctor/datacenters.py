@@ -173,7 +173,7 @@ def check_wan_pool(examination: Examination) -> Iterator[Finding]:
                 cause=f"{title}, as seen from {join_names(witnesses)}. So requests for {join_names(names)} fail there.",
                 action=f"Allow TCP and UDP between {node} and all other servers at the port for WAN gossip "
                 f"(ports.serf_wan, 8302 by default). Check that port and advertise_addr_wan in the settings of {node}. "
-                "It then joins within a minute.",
+                "A transport other than direct may need no UDP. The server then joins within a minute.",
                 severity=CRITICAL,
                 area=SERVERS,
                 subject=node,

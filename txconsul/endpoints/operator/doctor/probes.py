@@ -66,7 +66,7 @@ _FAILURES = {
     DATACENTER: (
         "Requests for datacenter {subject} fail",
         "Ask an agent of {subject} itself whether it has a leader. If so, check that {nodes} can reach the port for "
-        "servers there, or the mesh gateways.",
+        "servers there, or the mesh gateways. txconsul members -wan -detailed shows that port as port=.",
     ),
     TOKENS: (
         "Datacenter {subject} cannot check tokens",
