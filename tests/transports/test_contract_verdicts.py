@@ -27,12 +27,17 @@ def only_if(accepts):
     return Connecting(lambda below, to, factory: below.connect(to, factory) if accepts(to) else fail(ConnectError()))
 
 
+async def connect_in_coroutine(below, description, factory):
+    return await below.connect(description, factory)
+
+
 #: A transport, its links, and whether it works.
 TRANSPORTS = {
     "encodes, with the marker": (SinglePortEncoding(), ["wan"], True),
     "encodes, also on rpc": (Wrapping(Encoded), ["rpc", "wan"], True),
     "encodes, with neither": (Wrapping(Encoded), ["wan"], False),
     "keeps the bytes": (Wrapping(), ["wan"], True),
+    "connects in a coroutine": (Connecting(connect_in_coroutine), ["wan"], True),
     "reads only named arguments": (only_if(lambda to: "host=" in to), ["wan"], True),
     "reads only positional arguments": (only_if(lambda to: "=" not in to), ["wan"], False),
     "knows no timeout": (only_if(lambda to: "timeout=" not in to), ["rpc", "wan"], False),

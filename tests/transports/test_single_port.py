@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 from itertools import permutations
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.transports.wrappers import Encoded, SinglePortEncoding, WrappedNetwork
-from txconsul.agent.server import wan_port
-from txconsul.endpoints.operator.doctor.primaries import NO_COMMON_PRIMARY
+from txconsul.agent.listeners import wan_port
 from txconsul.errors import ServerUnreachable
 from txconsul.gossip import protocol as gossip
 from txconsul.net.dialing import factory_for
@@ -162,6 +162,13 @@ class SecuredPortTests(SinglePortCase):
         attempts = ((FirstByte.RAFT, 8302), (FirstByte.RAFT, 8300), (FirstByte.RPC, 8302))
         self.assertEqual([self.dial(*attempt) for attempt in attempts], [False, True, True])
 
+    def test_withoutCertificate(self):
+        """The requests of client agents for their first certificate are refused."""
+        port = self.start(secure=True)["server1"].agent.delegate.port.port
+        self.patch(port, "tls", SimpleNamespace(insecure=port.tls.incoming, incoming=None))
+        first = bytes([FirstByte.TLS_INSECURE])
+        self.assertEqual(self.are_open(self.connect(first), self.connect(first, 8300)), [False, True])
+
     def test_requiresTLS(self):
         self.start(secure=True)
         self.assertEqual(self.are_open(self.connect(RPC)), [False])
@@ -194,11 +201,12 @@ class FederationTests(SinglePortCase):
         self.assertEqual(pinged - {(True, 8300)}, {(False, 8302)})
 
     def test_doctorAsksOwnDatacenter(self):
-        """The doctor finds two primaries. For that, it calls the WAN members of its own datacenter too."""
-        server = self.start()["server1"]
-        self.cluster.advance(90)
+        """The doctor finds a second cluster with the name of its own datacenter, by calls to the WAN ports."""
+        server, other = self.make().servers
+        other.configuration["datacenter"] = "dc1"
+        self.cluster.start().advance(30)
         findings = json.loads(server.ask("GET", "/v1/txconsul/diagnosis").body)["Findings"]
-        self.assertIn(NO_COMMON_PRIMARY, [finding["Problem"] for finding in findings])
+        self.assertIn("shared-datacenter-name", [finding["Problem"] for finding in findings])
 
     @slow
     def test_threeRounds(self):

@@ -253,7 +253,7 @@ class TransportContract(StreamContract):
         await self._listen(callee, factory)
         return caller, callee
 
-    async def _listen(self, end: _End, factory: Factory = _ECHO) -> None:
+    async def _listen(self, end: _End, factory: Factory[Any] = _ECHO) -> None:
         where = f"{end.port}:interface={end.host}"
         end.ports.append(await self._call(end.network, "listen", f"tcp:{where}", factory))
         if end.has_datagrams:

@@ -24,8 +24,8 @@ from txconsul.serf.server_members import server_of
 
 if TYPE_CHECKING:
     from txconsul.agent.checks.programs import Start
+    from txconsul.agent.listeners.wan_port import SinglePort
     from txconsul.agent.server.gateway_federation import GatewayFederation
-    from txconsul.agent.server.wan_port import SinglePort
     from txconsul.state.store import Store
 
 
@@ -51,7 +51,7 @@ class ClusterParts:
         self.links = links = Links(*map(basic.network.with_same_limits, unlimited))
         self.single_port: SinglePort | None = None
         if configuration.serf_wan_bind is not None and ISinglePortNetwork.providedBy(unlimited.wan_gossip):
-            from txconsul.agent.server import wan_port
+            from txconsul.agent.listeners import wan_port
 
             basic.network.add_wan_share(configuration.serf_wan_bind.endpoint())
             self.single_port = wan_port.SinglePort(links.wan_gossip, configuration.serf_wan_allowed_cidrs)

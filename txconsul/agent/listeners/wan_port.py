@@ -6,9 +6,9 @@ Source: docs/internals/wire/rpc.md, section 1.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Sequence
 from ipaddress import ip_network
-from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IAddress, IListeningPort, IProtocol, IProtocolFactory
@@ -21,17 +21,21 @@ from txconsul.interfaces import INetwork
 from txconsul.language.ip_addresses import parse_ip, unmapped
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import format_address, host_of
-from txconsul.rpc.server_port_protocols import HANDSHAKE_TIMEOUT, FirstByte
+from txconsul.rpc.server_port_protocols import HANDSHAKE_TIMEOUT, FirstByte, ServerPort
 from txconsul.swim.messages import SwimMessageKind
-
-if TYPE_CHECKING:
-    from txconsul.agent.server.port import OwnPort
 
 #: The first bytes that the server port's code gets. WAN gossip compresses all its streams except large states, so it
 #: uses only two of that port's values. Calls between datacenters need neither.
 CALL_BYTES = frozenset[int](FirstByte) - {SwimMessageKind.PUSH_PULL, SwimMessageKind.COMPRESS}
 #: The most connections that have sent nothing yet. One more closes the oldest, so they cannot keep members out.
 SILENT_MAX = 128
+
+
+class _PortService(typing.Protocol):
+    """What is needed of L{txconsul.agent.server.port.OwnPort}."""
+
+    port: ServerPort
+    running: int
 
 
 class SinglePort(proxyForInterface(INetwork)):  # type: ignore[misc]
@@ -42,7 +46,7 @@ class SinglePort(proxyForInterface(INetwork)):  # type: ignore[misc]
     @ivar silent: the connections that have sent nothing yet, the oldest first.
     """
 
-    server: OwnPort
+    server: _PortService
 
     def __init__(self, original: INetwork, allowed: Sequence[str]) -> None:
         """@param allowed: the networks from which calls may come, as C{HOST/BITS}; empty for all."""
