@@ -245,6 +245,7 @@ class LayerTests(SynchronousTestCase):
                 "txconsul.cli.commands.agent",
                 "txconsul.cli.commands.mesh.proxy",
                 "txconsul.client.event_loop",
+                "txconsul.testing.contracts.stores",
                 "txconsul.testing.server_program",
             ):
                 continue

@@ -17,7 +17,7 @@ from txconsul.testing.contracts import CAProviderContract
 
 
 class FileCATests(CAProviderContract, TestCase):
-    """It passes the contract in the primary datacenter, and signs for a secondary one."""
+    """It passes the contract, and signs for a secondary datacenter."""
 
     invalid_config = {}
 
@@ -35,7 +35,7 @@ class FileCATests(CAProviderContract, TestCase):
         exec(examples("ca")[0], names)
         return names["file_ca"]
 
-    def test_secondaryDatacenter(self) -> None:
+    def test_secondaryInCluster(self) -> None:
         """A secondary datacenter cannot use it. Its built-in CA issues certificates under the file's root."""
         self.assertRaises(ValueError, self.make_factory().validate, self.config, False)
         cluster = MemoryCluster(

@@ -5,7 +5,7 @@ Plugins, networks and stores have contract tests in L{txconsul.testing.contracts
 """
 
 from txconsul.interfaces.auth import IAuthMethod, IAuthMethodFactory
-from txconsul.interfaces.ca import ICAProvider, ICAProviderFactory, IExternalCAProvider
+from txconsul.interfaces.ca import ICAProvider, ICAProviderFactory, IExternalCAProvider, IPrimaryCAProvider
 from txconsul.interfaces.checks import ICheck, ICheckKind
 from txconsul.interfaces.metrics import IMetricExporter, IMetricExporterFactory, IMetricSink
 from txconsul.interfaces.network import (
@@ -47,6 +47,7 @@ __all__ = [
     "IMetricExporterFactory",
     "IMetricSink",
     "INetwork",
+    "IPrimaryCAProvider",
     "IQueuedDatagramTransport",
     "IRaftStoreProvider",
     "IRaftTransport",

@@ -29,18 +29,19 @@ class ICAProviderFactory(Interface):
 
         @param config: as for L{validate}.
         @param context: a L{txconsul.providers.ca_context.CAContext}.
-        @return: an L{ICAProvider}.
+        @return: an L{ICAProvider}, or an L{IPrimaryCAProvider} if L{validate} refuses secondary datacenters.
         """
 
 
-class ICAProvider(Interface):
+class IPrimaryCAProvider(Interface):
     """
     A certificate authority (CA) for the service mesh, with one configuration. Only the leader calls it, except for
-    C{vouch}. Calls may overlap.
+    C{vouch}. Calls may overlap. These methods suffice in the primary datacenter.
 
     The awaitables fail with classes of L{txconsul.errors}, whose text clients see. Of other exceptions, only the type
     and the place are reported. A call is cancelled after 30 seconds. A certificate is refused unless it has the
-    requested key and names, and is issued under the active root. That of a CA needs a subject key identifier.
+    requested key and names, and is issued under the active root. That of a CA needs a subject key identifier, and a
+    leaf certificate needs that as its authority key identifier.
     """
 
     def root():
@@ -86,6 +87,10 @@ class ICAProvider(Interface):
         @param names: as for C{sign}, or None for a certificate without names.
         @return: an awaitable of its PEM. The root's own key must have signed it.
         """
+
+
+class ICAProvider(IPrimaryCAProvider):
+    """A CA that works in secondary datacenters too. The primary calls only C{forget} of these methods, if it exists."""
 
     def intermediate():
         """

@@ -8,7 +8,7 @@ class ICheck(Interface):
 
     def run():
         """
-        Run the check once. The next call comes only after the result, so the Deferred must fire at some time.
+        Run the check once. The next call comes after the result, or after the agent has cancelled it at its timeout.
 
         @return: a Deferred of a L{txconsul.records.health.CheckResult}. It can be cancelled. A failure counts as
             critical, with its message as output.

@@ -12,7 +12,7 @@ from twisted.python.failure import Failure
 from txconsul.connect.ca_settings import AuthoritySettings, BadCASettings
 from txconsul.connect.spiffe import trust_domain
 from txconsul.errors import InvalidRequest, Unavailable
-from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork
+from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork, IPrimaryCAProvider
 from txconsul.language.duration import SECOND
 from txconsul.plugins import CA_PROVIDERS
 from txconsul.providers.builtin_ca import BuiltinCA
@@ -101,8 +101,8 @@ class CAProviders:
         self._report = report
         #: What each plugin keeps in memory, by its name.
         self._caches: dict[str, dict[str, object]] = {}
-        #: The classes of providers that are known to provide the whole interface.
-        self._verified: set[type] = set()
+        #: The classes of providers that are known to provide the whole interface of a role.
+        self._verified: set[tuple[type, bool]] = set()
         #: The configuration that was validated last for each role, with its settings.
         self._validated: dict[bool, tuple[CAConfiguration, AuthoritySettings]] = {}
         #: The same, with the built-in authority. It has no state of its own, so all operations share it.
@@ -133,8 +133,10 @@ class CAProviders:
         caller = caller_of(factory)
         provider: ICAProvider = caller.call(factory, "provider", deepcopy(config), context)
         is_external = IExternalCAProvider.providedBy(provider)
-        if type(provider) not in self._verified:
-            self._verified.add(type(caller.verify(IExternalCAProvider if is_external else ICAProvider, provider)))
+        if (type(provider), is_primary) not in self._verified:
+            interface = IPrimaryCAProvider if is_primary else ICAProvider
+            caller.verify(IExternalCAProvider if is_external else interface, provider)
+            self._verified.add((type(provider), is_primary))
         if type(provider) is BuiltinCA:  # verifying its certificates would double the cost of signing
             self._builtin[is_primary] = configuration, provider
             return provider

@@ -83,7 +83,8 @@ class VerifiedCA:
         return in_use
 
     async def forget(self) -> None:
-        await self._wait("forget")
+        if hasattr(self._provider, "forget"):  # an IPrimaryCAProvider may have no data
+            await self._wait("forget")
 
     def _wait(self, method: str, *arguments: object) -> Awaitable[object]:
         return self._caller.wait(self._context.network.clock, CALL_SECONDS_MAX, self._provider, method, *arguments)

@@ -13,6 +13,7 @@ from txconsul.interfaces import IAuthMethodFactory
 from txconsul.plugins import AUTH_METHODS
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.auth_methods import VerifiedMethod
+from txconsul.providers.plugin_calls import start_call
 from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
 
 
@@ -68,7 +69,7 @@ class AuthMethodContract(PluginCase):
     async def test_invalidTokens(self) -> None:
         """Other tokens are refused, also after a valid one, and not by an unexpected exception."""
         method, valid = self.make_factory().method(dict(self.config), self._context()), self.make_token()
-        await method.identify(valid)
+        await start_call(method.identify, valid)
         for token in (
             "",
             " ",
@@ -80,4 +81,4 @@ class AuthMethodContract(PluginCase):
             "x" * 100_000,
         ):
             with self.assertRaises(RequestRefused):
-                await method.identify(token)
+                await start_call(method.identify, token)

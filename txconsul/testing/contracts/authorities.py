@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import os
+import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from functools import cached_property
+from contextlib import suppress
+from functools import cached_property, partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from unittest import SkipTest
 
 from cryptography import x509
-from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import extension, read_certificate, read_request
+from txconsul.connect.certificate_parsing import (
+    authority_key_id,
+    extension,
+    read_certificate,
+    read_request,
+    root_record,
+    signing_key_id,
+)
 from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
 from txconsul.errors import NoLeader
@@ -23,7 +33,8 @@ from txconsul.providers.verified_ca import current_intermediate
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
 from txconsul.state.mesh.ca import ConnectCA
 from txconsul.state.store import Store
-from txconsul.storage.disk_thread import Inline
+from txconsul.storage.disk_thread import DiskThread, Inline, Worker
+from txconsul.testing.contracts.calling import SimulatedTimeWorker, call_in_thread
 from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
 
 _CLUSTER_ID = "11111111-2222-3333-4444-555555555555"
@@ -33,10 +44,12 @@ _TRUST_DOMAIN = trust_domain(_CLUSTER_ID)
 class _Datacenter:
     """The replicated state of a datacenter. Each operation runs on another server, with a new factory."""
 
-    def __init__(self, name: str, make_factory: Callable[[], ICAProviderFactory], network: INetwork) -> None:
+    def __init__(
+        self, name: str, make_factory: Callable[[], ICAProviderFactory], network: INetwork, worker: Worker
+    ) -> None:
         self._name = name
         self._make_factory = make_factory
-        self._network = network
+        self._network, self._worker = network, worker
         self._tables = Store().tables
         self._index = 0
 
@@ -51,7 +64,7 @@ class _Datacenter:
 
         factory = self._make_factory()
         providers = CAProviders(
-            CAPlugins(self._network, Inline(), (factory,)),
+            CAPlugins(self._network, self._worker, (factory,)),
             datacenter=self._name,
             is_primary=self._name == "dc1",
             rows=lambda: self._tables.ca_builtin.rows,
@@ -70,7 +83,8 @@ class CAProviderContract(PluginCase):
 
     @ivar config: a valid configuration.
     @ivar other_config: a valid one with another root certificate; None skips the test of rotations.
-    @ivar secondary_config: a valid one for another datacenter; None for C{config}.
+    @ivar secondary_config: a valid one for another datacenter; None for C{config}. If C{validate} refuses that there,
+        the plugin is only for primary datacenters.
     @ivar invalid_config: one that the plugin refuses; None skips that test.
     """
 
@@ -85,42 +99,47 @@ class CAProviderContract(PluginCase):
 
     @cached_property
     def _primary(self) -> _Datacenter:
-        return _Datacenter("dc1", self.make_factory, self.network)
+        return self._datacenter("dc1", self.make_factory)
+
+    def _datacenter(self, name: str, make_factory: Callable[[], ICAProviderFactory]) -> _Datacenter:
+        reactor = self._real_clock
+        worker = SimulatedTimeWorker(self.clock) if reactor is None else DiskThread(reactor, "plugins")
+        self.addCleanup(worker.close)
+        return _Datacenter(name, make_factory, self.network, worker)
 
     async def _create_root(self, config: Mapping[str, object]) -> str:
-        root: str = await (await self._primary.provider(config)).root()
+        root = root_record(await (await self._primary.provider(config)).root(), "", _CLUSTER_ID).root_cert
         provider = await self._primary.provider(config, root)
         if IExternalCAProvider.providedBy(provider) and not await current_intermediate(provider):
-            await provider.renew(
-                root, lambda pem: provider.sign_intermediate(*read_intermediate_request(pem, _TRUST_DOMAIN))
-            )
+            await provider.renew(root, partial(self._sign_intermediate, config, root))
         return root
 
-    async def _sign(self, provider: ICAProvider, root: str) -> x509.Certificate:
-        """Have a certificate signed whose request has other names than it gets, and verify it."""
-        key, _ = signing.new_key("ec", 256, os.urandom)
-        request = read_request(signing.new_request(AgentID(_TRUST_DOMAIN, "dc1", "other"), key, ["other"], []))
-        return self._verify_leaf(await provider.sign(request, _names()), key.public_key(), root)
+    async def _sign_intermediate(self, config: Mapping[str, object], root: str, request: str) -> str:
+        primary = await self._primary.provider(config, root)
+        signed: str = await primary.sign_intermediate(*read_intermediate_request(request, _TRUST_DOMAIN))
+        return signed
 
-    def _verify_leaf(self, pem: str, public: object, root: str) -> x509.Certificate:
-        chain = x509.load_pem_x509_certificates(pem.encode())
-        for certificate, issuer in zip(chain, [*chain[1:], read_certificate(root)], strict=True):
-            certificate.verify_directly_issued_by(issuer)
-        leaf = chain[0]
-        self.assertEqual(leaf.public_key(), public)
+    async def _cross_sign(self, old_root: str, new_root: str) -> str:
+        signed: str = await (await self._primary.provider(self.config, old_root)).cross_sign(read_certificate(new_root))
+        return signed
+
+    async def _sign(self, provider: ICAProvider, *roots: str, cross_signed: str = "") -> x509.Certificate:
+        """Have a certificate signed whose request has other names than it gets. Verify it by each root, and by all."""
+        key, key_pem = signing.new_key("ec", 256, os.urandom)
+        request = read_request(signing.new_request(AgentID(_TRUST_DOMAIN, "dc1", "other"), key, ["other"], []))
+        chain = await provider.sign(request, _names())
+        for trusted in dict.fromkeys((*roots, "".join(roots))):
+            _shake_hands(chain + cross_signed + key_pem, trusted)
+        leaf, issuer, *_ = x509.load_pem_x509_certificates((chain + roots[0]).encode())
         self.assertEqual(set(extension(leaf, x509.SubjectAlternativeName) or ()), set(_names()))
-        self.assertTrue(leaf.not_valid_before_utc.timestamp() <= time.time() < leaf.not_valid_after_utc.timestamp())
-        usages = extension(leaf, x509.ExtendedKeyUsage)
-        if usages is not None:  # services use one certificate for both ends of connections
-            self.assertIn(ExtendedKeyUsageOID.CLIENT_AUTH, usages)
-            self.assertIn(ExtendedKeyUsageOID.SERVER_AUTH, usages)
+        self.assertEqual(authority_key_id(leaf), signing_key_id(issuer), "agents need the authority key identifier")
         return leaf
 
     def test_interface(self) -> None:
         """The factory provides the interface, and accepts its configuration with the settings of all authorities."""
         CA_PROVIDERS.verify(self.make_factory())
         common = {"LeafCertTTL": "72h", "IntermediateCertTTL": "8760h", "RootCertTTL": "87600h"}
-        self.make_factory().validate({**common, **self.config}, True)
+        call_in_thread(self.make_factory().validate, {**common, **self.config}, True)
 
     def test_invalidConfiguration(self) -> None:
         """An invalid configuration raises ValueError."""
@@ -150,35 +169,38 @@ class CAProviderContract(PluginCase):
         if IExternalCAProvider.providedBy(follower):
             await self._sign(follower, root)
         else:
-            public = signing.new_key("ec", 256, os.urandom)[0].public_key()
-            self._verify_leaf(await follower.vouch(public, _names()), public, root)
+            key, key_pem = signing.new_key("ec", 256, os.urandom)
+            _shake_hands(await follower.vouch(key.public_key(), _names()) + key_pem, root)
 
     @advancing_time
     async def test_rotation(self) -> None:
-        """The old authority signs the new root. The new one still works after the old one has deleted its data."""
+        """New certificates are valid under both roots, also after the old authority has deleted its data."""
         if self.other_config is None:
             raise SkipTest("other_config is not set")
         old_root, new_root = await self._create_root(self.config), await self._create_root(self.other_config)
         self.assertNotEqual(old_root, new_root)
-        old = await self._primary.provider(self.config, old_root)
-        cross_signed = read_certificate(await old.cross_sign(read_certificate(new_root)))
-        cross_signed.verify_directly_issued_by(read_certificate(old_root))
-        await old.forget()
-        leaf_issuer = await self._primary.provider(self.other_config, new_root)
-        await self._sign(leaf_issuer, new_root)
-        self.assertEqual(cross_signed.public_key(), read_certificate(new_root).public_key())
+        cross_signed = await self._cross_sign(old_root, new_root)
+        if read_certificate(old_root).public_key() != read_certificate(new_root).public_key():
+            await (await self._primary.provider(self.config, old_root)).forget()
+        new = await self._primary.provider(self.other_config, new_root)
+        await self._sign(new, new_root, old_root, cross_signed=cross_signed)
 
     @advancing_time
     async def test_secondaryDatacenter(self) -> None:
-        """Another datacenter signs with an intermediate certificate, which stays in use if a renewal fails."""
-        root = await self._create_root(self.config)
-        secondary = _Datacenter("dc2", self.make_factory, self.network)
+        """Another datacenter issues valid certificates: with the built-in CA, and with the plugin if it allows that."""
+        await self._verify_secondary(self._datacenter("dc3", partial(CA_PROVIDERS.get, "consul")), {})
+        if self.secondary_config is None:
+            try:
+                self.make_factory().validate(dict(self.config), False)
+            except ValueError:
+                return
         config = self.config if self.secondary_config is None else self.secondary_config
+        await self._verify_secondary(self._datacenter("dc2", self.make_factory), config)
 
-        async def ask(pem: str) -> str:
-            primary = await self._primary.provider(self.config, root)
-            signed: str = await primary.sign_intermediate(*read_intermediate_request(pem, _TRUST_DOMAIN))
-            return signed
+    async def _verify_secondary(self, secondary: _Datacenter, config: Mapping[str, object]) -> None:
+        """Verify its certificates after a failed renewal, after a successful one, and after a rotation of the root."""
+        root = await self._create_root(self.config)
+        ask = partial(self._sign_intermediate, self.config, root)
 
         async def refuse(pem: str) -> str:
             raise NoLeader()
@@ -193,6 +215,30 @@ class CAProviderContract(PluginCase):
         self.assertNotEqual(read_certificate(first).public_key(), read_certificate(second).public_key())
         leaf = await self._sign(await secondary.provider(config, root), root)
         leaf.verify_directly_issued_by(read_certificate(second))
+        if self.other_config is not None:
+            new_root = await self._create_root(self.other_config)
+            ask = partial(self._sign_intermediate, self.other_config, new_root)
+            await (await secondary.provider(config, root)).renew(new_root, ask)
+            cross_signed = await self._cross_sign(root, new_root)
+            await self._sign(await secondary.provider(config, new_root), new_root, root, cross_signed=cross_signed)
+
+
+def _shake_hands(chain_and_key: str, roots: str) -> None:
+    """Use a certificate at both ends of mutual TLS, as services do. @raise ssl.SSLError: OpenSSL refuses it."""
+    ends, up, down = [], ssl.MemoryBIO(), ssl.MemoryBIO()
+    with TemporaryDirectory() as directory:
+        (path := Path(directory, "leaf.pem")).write_text(chain_and_key)
+        for side, incoming, outgoing in ((ssl.PROTOCOL_TLS_CLIENT, down, up), (ssl.PROTOCOL_TLS_SERVER, up, down)):
+            context = ssl.SSLContext(side)
+            context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # a root may have an issuer
+            context.load_verify_locations(cadata=roots)
+            context.load_cert_chain(path)
+            ends.append(context.wrap_bio(incoming, outgoing, server_side=side == ssl.PROTOCOL_TLS_SERVER))
+    while not all(end.version() for end in ends):
+        for end in ends:
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
 
 
 def _names() -> x509.SubjectAlternativeName:

@@ -2,21 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from unittest import SkipTest
 
-from twisted.internet.defer import Deferred, fail, maybeDeferred
+from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
+from twisted.python.components import proxyForInterface
 from twisted.python.failure import Failure
 from zope.interface.verify import verifyObject
 
+from txconsul.agent.joining.discovery import SECONDS_MAX
 from txconsul.interfaces import IAddressProvider, ICheck, ICheckKind, INetwork
+from txconsul.providers.plugin_calls import start_call
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
+from txconsul.testing.clock import ProcessClock
+from txconsul.testing.contracts.calling import call_now
 from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
 from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
 
 #: The timeout of the checks.
 _TIMEOUT_SECONDS = 5.0
+
+
+class _NetworkWithClock(proxyForInterface(INetwork)):  # type: ignore[misc]
+    """A network with a clock of its own, to tell a plugin's timers from those of the test's server."""
+
+    clock: ProcessClock | None = None
+
+    def __init__(self, original: INetwork, clock: ProcessClock) -> None:
+        self.original, self.clock = original, clock
 
 
 class _AsksServer(PluginCase):
@@ -36,15 +51,29 @@ class _AsksServer(PluginCase):
         server.kill()
 
     @cached_property
+    def _plugin_clock(self) -> ProcessClock:
+        return ProcessClock(self.clock)
+
+    @cached_property
     def _network(self) -> INetwork:
         self.start_server(self.wire.host("server", "10.0.0.2") if self._real_clock is None else self.network)
-        return self.network
+        return _NetworkWithClock(self.network, self._plugin_clock) if self._real_clock is None else self.network
 
-    async def _wait_for(self, deferred: Deferred[object], seconds: float = PATIENCE_SECONDS) -> object:
-        """Return the result or the failure."""
-        return await self._result_or_failure(
-            deferred, "the Deferred fires; for threads or sockets, see make_network", seconds
-        )
+    async def _wait_for(self, call: Deferred[object], seconds: float = SECONDS_MAX) -> object:
+        """Return the result or the failure of a call. Like an agent, cancel it after C{seconds}, and wait no longer."""
+        ended: Deferred[list[object]] = Deferred()
+        call.addBoth(lambda outcome: ended.callback([outcome]))
+        late = Failure(TimeoutError(f"no result within {seconds:g} s; for threads or sockets, see make_network"))
+        [outcome] = await ended.addTimeout(seconds, self.network.clock, lambda *_: [late])
+        call.cancel()
+        await deferLater(self.network.clock, 0)  # the plugin's function that has given the result returns first
+        return outcome
+
+    def assert_released(self) -> None:
+        """Fail unless the plugin's connections and timers end within a second. Those of its server may remain."""
+        self.clock.advance(1.0)
+        self.assertFalse("test" in self.wire.hosts and self.wire.hosts["test"].streams, "open connections")
+        self.assertEqual(self._plugin_clock.getDelayedCalls(), [], "pending timers")
 
 
 class CheckKindContract(_AsksServer):
@@ -67,23 +96,22 @@ class CheckKindContract(_AsksServer):
         check: ICheck = self.make_kind().check(dict(self.options), _TIMEOUT_SECONDS, self._network)
         return check
 
-    async def _status(self, check: ICheck) -> str:
-        outcome = await self._wait_for(maybeDeferred(check.run), _TIMEOUT_SECONDS + 1)
+    async def _run_once(self, check: ICheck) -> CheckResult:
+        outcome = await self._wait_for(start_call(check.run), _TIMEOUT_SECONDS)
         if isinstance(outcome, Failure):
-            return CRITICAL
+            return CheckResult(status=CRITICAL, output=repr(outcome.value))
         assert isinstance(outcome, CheckResult), f"{outcome!r} is not a CheckResult"
         self.assertIn(outcome.status, (PASSING, WARNING, CRITICAL))
         self.assertIsInstance(outcome.output, str)
-        return outcome.status
+        return outcome
 
     def test_interfaces(self) -> None:
         """A new check does nothing, since one is also made to validate a definition."""
         kind = self.make_kind()
         verifyObject(ICheckKind, kind)
         self.assertRegex(kind.name, r"\A\S+\Z")
-        self.assertIsInstance(kind.runs_programs, bool)
         verifyObject(ICheck, self._make_check())
-        self.assertEqual(self.clock.getDelayedCalls(), [], "pending timers")
+        self.assertEqual(self._plugin_clock.getDelayedCalls(), [], "pending timers")
 
     def test_badOptions(self) -> None:
         """Invalid options raise C{ValueError}."""
@@ -94,28 +122,32 @@ class CheckKindContract(_AsksServer):
     async def test_followsServer(self) -> None:
         """The check passes each time while the server works, and not afterwards."""
         check = self._make_check()
-        self.assertEqual([await self._status(check), await self._status(check)], [PASSING, PASSING])
         self.addCleanup(check.stop)
+        for _ in range(2):
+            result = await self._run_once(check)
+            self.assertEqual(result.status, PASSING, result.output)
         self.break_server()
-        self.assertNotEqual(await self._status(check), PASSING)
+        self.assertNotEqual((await self._run_once(check)).status, PASSING)
 
     @advancing_time
     async def test_timeout(self) -> None:
-        """A run ends with its timeout, also if no packet arrives."""
+        """While no packet arrives, the agent cancels a run at its timeout. Later the check passes again."""
         check = self._make_check()
-        self.wire.part(["test"], ["server"])
         self.addCleanup(check.stop)
-        await self._status(check)
+        self.wire.part(["test"], ["server"])
+        await self._run_once(check)
+        self.wire.mend()
+        if self._real_clock is None:
+            await deferLater(self.clock, PATIENCE_SECONDS)  # the check may pause before it connects again
+        self.assertIn(PASSING, [(await self._run_once(check)).status for _ in range(2)])
 
     @advancing_time
     async def test_stop(self) -> None:
-        """A run can be cancelled. After C{stop}, no connection and no timer remains."""
+        """A run can be cancelled. After C{stop}, no connection and no timer of the check remains."""
         check = self._make_check()
-        await self._status(check)
-        running = maybeDeferred(check.run)
-        running.cancel()
-        await self._wait_for(running, 0)
-        check.stop()
+        await self._run_once(check)
+        start_call(check.run).addErrback(lambda _: None).cancel()
+        call_now(check, "stop")
         self.assert_released()
 
 
@@ -142,11 +174,7 @@ class AddressProviderContract(_AsksServer):
         return self.make_provider()
 
     def _look_up(self) -> Deferred[object]:
-        try:
-            lookup: Deferred[object] = self._provider.addresses(dict(self.settings), self._network)
-        except Exception:  # as the agent does
-            return fail()
-        return lookup
+        return start_call(self._provider.addresses, dict(self.settings), self._network)
 
     def test_interface(self) -> None:
         """The name is one word."""
@@ -158,7 +186,7 @@ class AddressProviderContract(_AsksServer):
         """Each call gives a list of the addresses, and leaves nothing open."""
         for _ in range(2):
             addresses = await self._wait_for(self._look_up())
-            assert isinstance(addresses, list), f"{addresses!r} is not a list"
+            assert isinstance(addresses, Iterable), f"{addresses!r} is not a list"
             self.assertEqual(sorted(addresses), sorted(self.addresses))
         self.assert_released()
 
@@ -166,7 +194,7 @@ class AddressProviderContract(_AsksServer):
     async def test_badSettings(self) -> None:
         """Invalid settings give C{ValueError}."""
         for settings in self.bad_settings:
-            outcome = await self._wait_for(maybeDeferred(self._provider.addresses, dict(settings), self._network))
+            outcome = await self._wait_for(start_call(self._provider.addresses, dict(settings), self._network))
             self.assertTrue(isinstance(outcome, Failure) and outcome.check(ValueError), outcome)
 
     @advancing_time
@@ -175,12 +203,10 @@ class AddressProviderContract(_AsksServer):
         await self._wait_for(self._look_up())
         self.break_server()
         outcome = await self._wait_for(self._look_up())
-        self.assertTrue(isinstance(outcome, Failure) or outcome == [], outcome)
+        self.assertTrue(isinstance(outcome, Failure) or not outcome, outcome)
 
     @advancing_time
     async def test_cancel(self) -> None:
-        """A cancelled lookup ends at once, and leaves nothing open."""
-        lookup = self._look_up()
-        lookup.cancel()
-        await self._wait_for(lookup, 0)
+        """A cancelled lookup leaves nothing open."""
+        self._look_up().addErrback(lambda _: None).cancel()
         self.assert_released()

@@ -12,6 +12,7 @@ from txconsul.interfaces import IMetricExporter, IMetricExporterFactory
 from txconsul.metrics.metrics import Reported
 from txconsul.plugins import METRIC_EXPORTERS
 from txconsul.providers.plugin_calls import start_call
+from txconsul.testing.contracts.calling import call_in_thread, call_now
 from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
 
 #: How long a test waits for metrics to arrive, and how often it looks, in seconds.
@@ -38,7 +39,7 @@ class MetricExporterContract(PluginCase):
 
     def _exporter(self) -> IMetricExporter:
         exporter: IMetricExporter = self.make_factory().exporter(dict(self.options), self.network)
-        self.addCleanup(exporter.close)
+        self.addCleanup(call_now, exporter, "close")
         return exporter
 
     async def _expect(self, *words: str) -> None:
@@ -51,6 +52,10 @@ class MetricExporterContract(PluginCase):
         """The factory and its exporter provide their interfaces. An exporter that was never used can be closed."""
         METRIC_EXPORTERS.verify(self.make_factory())
         verifyObject(IMetricExporter, self._exporter())
+
+    def test_reload(self) -> None:
+        """A reload makes an exporter in another thread, to validate the options."""
+        call_in_thread(self.make_factory().exporter, dict(self.options), self.network)
 
     def test_unknownOption(self) -> None:
         """A misspelled option is refused."""
@@ -65,16 +70,16 @@ class MetricExporterContract(PluginCase):
             Reported("g", "consul.host.pears", "consul.pears", (), (-1.5,)),
             Reported("ms", "consul.plums", "consul.plums", (), (0.25,), 0.5),
         )
-        await self._exporter().send(metrics)
+        await start_call(self._exporter().send, metrics)
         await self._expect("apples", "pears", "plums")
 
     @advancing_time
     async def test_intervals(self) -> None:
         """Each interval is sent once, also after an empty one."""
         exporter = self._exporter()
-        await exporter.connect()
+        await start_call(exporter.connect)
         for metrics in (_counter("apples"), (), _counter("pears")):
-            await exporter.send(metrics)
+            await start_call(exporter.send, metrics)
         await self._expect("apples", "pears")
         # A format may have a name several times.
         await self._until(
@@ -83,10 +88,8 @@ class MetricExporterContract(PluginCase):
 
     @advancing_time
     async def test_cancel(self) -> None:
-        """A call ends when it is cancelled, so that the agent can stop."""
-        sending = start_call(self._exporter().send, _counter("apples"))
-        sending.cancel()
-        await sending.addErrback(lambda _: None)
+        """A call can be cancelled before C{close}. An agent does not wait for its end."""
+        start_call(self._exporter().send, _counter("apples")).addErrback(lambda _: None).cancel()
 
 
 def _counter(name: str) -> tuple[Reported, ...]:

@@ -88,7 +88,8 @@ class NetworkContract(StreamContract):
         async def connect(factory: Factory) -> Collector:
             network = self._stream_network
             number = (await self.listen(network, "tcp:0:interface=127.0.0.1", factory)).getHost().port  # type: ignore[attr-defined]
-            client: Collector = await network.connect(f"tcp:127.0.0.1:{number}", Factory.forProtocol(Collector))
+            description = f"tcp:host=127.0.0.1:port={number}:timeout=10:bindAddress=127.0.0.1"  # as for RPC
+            client: Collector = await network.connect(description, Factory.forProtocol(Collector))
             return client
 
         return [connect]
@@ -210,7 +211,7 @@ class NetworkContract(StreamContract):
             network.clock,
         )
         port = yield self.listen(network, "tcp:0:interface=127.0.0.1", factory)
-        destination = f"tcp:127.0.0.1:{port.getHost().port}"
+        destination = f"tcp:host=127.0.0.1:port={port.getHost().port}"
         client = yield network.connect(destination, Factory.forProtocol(Collector))
         client.transport.write(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab")
         client.transport.write(b"GET /large HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
@@ -242,7 +243,7 @@ class SocketContract(NetworkContract):
         path = os.path.relpath(self.mktemp())
         port = yield network.listen(f"unix:{path}:mode=600", Factory.forProtocol(Echo))
         self.assertEqual(stat.S_IMODE(os.stat(path).st_mode), 0o600)
-        client = yield network.connect(f"unix:{path}", Factory.forProtocol(Collector))
+        client = yield network.connect(f"unix:path={path}", Factory.forProtocol(Collector))
         client.transport.write(b"bye")
         data = yield client.ended
         self.assertEqual(data, b"bye")

@@ -11,7 +11,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.interfaces import INetwork
-from txconsul.testing.contracts.hosts import SimulatedHosts
+from txconsul.testing.contracts.hosts import PATIENCE_SECONDS, SimulatedHosts
 
 
 class PluginCase(SimulatedHosts):
@@ -47,7 +47,8 @@ def advancing_time(
             return running
         outcomes: list[Failure | None] = []
         running.addBoth(outcomes.append)
-        case.advance_until(lambda: outcomes, "the plugin responds; if it needs threads or sockets, see make_network")
+        what = "the plugin responds; if it needs threads or sockets, see make_network"
+        case.advance_until(lambda: outcomes, what, 10 * PATIENCE_SECONDS)  # a test makes many calls
         if outcomes[0] is not None:
             outcomes[0].raiseException()
         return None

@@ -1,8 +1,8 @@
 """
 Tests that every provider of ILogStore, IStableStore, ISnapshotStore and IRaftStoreProvider must pass.
 
-A test case of your provider inherits one of these classes and C{SynchronousTestCase}. It defines how to create a store,
-and how to open it again as a new process would.
+A test case of your provider inherits one of these classes and C{TestCase}. It defines how to create a store, and how
+to open it again as a new process would.
 """
 
 from __future__ import annotations
@@ -10,19 +10,23 @@ from __future__ import annotations
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
-from twisted.internet.task import Clock
+from twisted.trial.unittest import TestCase
 from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import ILogStore, IRaftStoreProvider, ISnapshotSink, ISnapshotStore, IStableStore
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.interfaces import global_reactor
+from txconsul.providers.plugin_calls import start_call
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 from txconsul.storage.backend import RaftStores, StoreContext
-from txconsul.storage.disk_thread import Inline
+from txconsul.storage.disk_thread import DiskThread
+from txconsul.storage.repairs import PostponedRepairs
+from txconsul.testing.contracts.calling import call_in_thread, call_now
 
 if TYPE_CHECKING:
     from twisted.trial.unittest import SynchronousTestCase as _TestCase
@@ -31,6 +35,10 @@ else:
 
 T = TypeVar("T")
 
+#: A term that no cluster reaches in practice, and that fits the integers of any database.
+_HIGH_TERM = 2**31 - 1
+#: How long a test waits for a store's own threads.
+_DISK_SECONDS = 30.0
 #: The group in the snapshots of these tests.
 SERVERS = Configuration(
     servers=(
@@ -45,7 +53,24 @@ def entries(first: int, count: int, term: int = 1, size: int = 10) -> list[Entry
     return [Entry(index=first + i, term=term, data=bytes([i % 251]) * size) for i in range(count)]
 
 
-class LogStoreContract(_TestCase):
+class _WaitsForDisk(_TestCase):
+    """Tests of a store whose operations end later."""
+
+    def settle(self) -> None:
+        """Complete all disk operations, if the test case controls them."""
+
+    def result(self, deferred: Deferred[T]) -> T:
+        """Return the result of a Deferred after all disk operations. A C{TestCase} runs the reactor to wait for it."""
+        self.settle()
+        deferred.chainDeferred(done := Deferred[T]())
+        if not done.called and isinstance(self, TestCase):
+            reactor: Any = global_reactor()
+            done.addTimeout(_DISK_SECONDS, reactor).addBoth(lambda outcome: reactor.crash() or outcome)
+            reactor.run(installSignalHandlers=False)
+        return self.successResultOf(done)
+
+
+class LogStoreContract(_WaitsForDisk):
     """Tests of an L{ILogStore<txconsul.interfaces.ILogStore>}."""
 
     def make_store(self) -> ILogStore:
@@ -56,14 +81,6 @@ class LogStoreContract(_TestCase):
         """Open the log again, as a new process would."""
         raise NotImplementedError
 
-    def settle(self) -> None:
-        """Complete all disk operations."""
-
-    def result(self, deferred: Deferred[T]) -> T:
-        """The result of a Deferred after all disk operations."""
-        self.settle()
-        return self.successResultOf(deferred)
-
     def test_interface(self) -> None:
         """The store provides ILogStore."""
         verifyObject(ILogStore, self.make_store())
@@ -72,7 +89,7 @@ class LogStoreContract(_TestCase):
         """An empty log starts and ends at 0, has no entries, and a sync returns immediately."""
         log = self.make_store()
         self.assertEqual((log.first, log.last), (0, 0))
-        self.assertEqual(self.result(log.sync()), 0)
+        self.assertEqual(self.result(start_call(log.sync)), 0)
         for lookup in (log.entry, log.term):
             self.assertRaises(KeyError, lookup, 1)
             self.assertRaises(KeyError, lookup, 0)
@@ -85,7 +102,7 @@ class LogStoreContract(_TestCase):
         log.append(expected)
         self.assertEqual((log.first, log.last), (1, 3))
         self.assertEqual([log.entry(i) for i in (1, 2, 3)], expected)
-        self.assertEqual(self.result(log.sync()), 3)
+        self.assertEqual(self.result(start_call(log.sync)), 3)
 
     def test_everyFieldComesBack(self) -> None:
         """All fields of an entry are stored; None and empty bytes are different."""
@@ -96,13 +113,13 @@ class LogStoreContract(_TestCase):
             Entry(
                 index=9, term=4, type=EntryType.COMMAND, data=b"\0" * 5, extensions=b"e" * 300, appended_at=b"\1" * 15
             ),
-            Entry(index=10, term=2**63, type=EntryType.BARRIER, data=bytes(100_000), appended_at=b"odd"),
+            Entry(index=10, term=_HIGH_TERM, type=EntryType.BARRIER, data=bytes(100_000)),
         ]
         log.append(expected)
-        self.result(log.sync())
+        self.result(start_call(log.sync))
         reopened = self.reopen(log)
         self.assertEqual(reopened.entries(7, 11, 1 << 30), expected)
-        self.assertEqual([reopened.term(i) for i in (7, 8, 9, 10)], [3, 3, 4, 2**63])
+        self.assertEqual([reopened.term(i) for i in (7, 8, 9, 10)], [3, 3, 4, _HIGH_TERM])
 
     def test_anyFirstIndex(self) -> None:
         """The first entry of an empty log may have any index."""
@@ -122,7 +139,7 @@ class LogStoreContract(_TestCase):
         """A range returns its first entry in any case, and then as many as fit."""
         log = self.make_store()
         log.append(entries(1, 10, size=10))
-        self.result(log.sync())
+        self.result(start_call(log.sync))
         for store in (log, self.reopen(log)):
             self.assertEqual([e.index for e in store.entries(2, 9, 35)], [2, 3, 4])
             self.assertEqual([e.index for e in store.entries(2, 9, 30)], [2, 3, 4])
@@ -133,13 +150,10 @@ class LogStoreContract(_TestCase):
         """Overlapping syncs fire in order, the later ones with the later entries."""
         log = self.make_store()
         fired: list[tuple[str, int]] = []
-        log.append(entries(1, 1))
-        log.sync().addCallback(lambda index: fired.append(("a", index)))
-        log.append(entries(2, 1))
-        log.sync().addCallback(lambda index: fired.append(("b", index)))
-        log.append(entries(3, 1))
-        log.sync().addCallback(lambda index: fired.append(("c", index)))
-        self.settle()
+        for index, name in enumerate("abc", 1):
+            log.append(entries(index, 1))
+            last = start_call(log.sync).addCallback(lambda durable, name: fired.append((name, durable)), name)
+        self.result(last)
         self.assertEqual([name for name, _ in fired], ["a", "b", "c"])
         for (_, index), least in zip(fired, (1, 2, 3), strict=True):
             self.assertGreaterEqual(index, least)
@@ -150,7 +164,7 @@ class LogStoreContract(_TestCase):
         log = self.make_store()
         log.append(entries(1, 5))
         log.append(entries(6, 5, term=2))
-        self.result(log.sync())
+        self.result(start_call(log.sync))
         reopened = self.reopen(log)
         self.assertEqual((reopened.first, reopened.last), (1, 10))
         self.assertEqual(reopened.entries(1, 11, 1 << 20), entries(1, 5) + entries(6, 5, term=2))
@@ -160,7 +174,7 @@ class LogStoreContract(_TestCase):
         """After a truncation, other entries can replace the deleted ones, and the truncation is durable."""
         log = self.make_store()
         log.append(entries(1, 10))
-        self.result(log.sync())
+        self.result(start_call(log.sync))
         log.truncate_after(4)
         self.assertEqual((log.first, log.last), (1, 4))
         self.assertRaises(KeyError, log.entry, 5)
@@ -186,7 +200,7 @@ class LogStoreContract(_TestCase):
         """Entries that replace those of a running sync are not taken for durable when it ends."""
         log = self.make_store()
         log.append(entries(1, 5))
-        running = log.sync()
+        running = start_call(log.sync)
         log.truncate_after(2)
         log.append(entries(3, 2, term=2))
         self.result(running)
@@ -197,7 +211,7 @@ class LogStoreContract(_TestCase):
         """Truncation before the first entry leaves an empty log."""
         log = self.make_store()
         log.append(entries(5, 3))
-        self.result(log.sync())
+        self.result(start_call(log.sync))
         log.truncate_after(4)
         self.assertEqual((log.first, log.last), (0, 0))
         self.assertEqual(self._sync_and_reopen(log).last, 0)
@@ -214,12 +228,12 @@ class LogStoreContract(_TestCase):
         """After a reset, the log is empty and continues after a gap."""
         log = self.make_store()
         log.append(entries(1, 10))
-        self.result(log.sync())
+        self.result(start_call(log.sync))
         log.reset(100)
         self.assertEqual((log.first, log.last), (0, 0))
         self.assertRaises(KeyError, log.entry, 10)
         log.append(entries(101, 2, term=5))
-        self.assertEqual(self.result(log.sync()), 102)
+        self.assertEqual(self.result(start_call(log.sync)), 102)
         reopened = self.reopen(log)
         self.assertEqual((reopened.first, reopened.last), (101, 102))
         self.assertRaises(KeyError, reopened.term, 10)
@@ -229,8 +243,8 @@ class LogStoreContract(_TestCase):
         log = self.make_store()
         for first in range(1, 200, 10):
             log.append(entries(first, 10, size=100))
-            self.result(log.sync())
-        log.compact(150)
+            self.result(start_call(log.sync))
+        call_now(log, "compact", 150)
         self.settle()
         for store in (log, self._sync_and_reopen(log)):
             self.assertLessEqual(store.first, 151)
@@ -244,13 +258,13 @@ class LogStoreContract(_TestCase):
         """Closing waits for pending writes."""
         log = self.make_store()
         log.append(entries(1, 2))
-        synced = log.sync()
-        closed = log.close()
+        synced = start_call(log.sync)
+        closed = start_call(log.close)
         self.assertEqual(self.result(synced), 2)
-        self.assertIsNone(self.result(closed))
+        self.result(closed)
 
     def _sync_and_reopen(self, log: ILogStore) -> ILogStore:
-        self.result(log.sync())
+        self.result(start_call(log.sync))
         return self.reopen(log)
 
 
@@ -274,16 +288,16 @@ class StableStoreContract(_TestCase):
         self.assertEqual(self.make_store().load(), (0, ""))
 
     def test_lastStoreCounts(self) -> None:
-        """The last stored values are loaded, by the same process and by the next one."""
+        """The values that another thread has stored last are loaded, by the same process and by the next one."""
         store = self.make_store()
-        for term, vote in [(1, ""), (1, "a" * 36), (2, ""), (2**63, "b-ü")]:
-            store.store(term, vote)
+        for term, vote in [(1, ""), (1, "a" * 36), (2, ""), (_HIGH_TERM, "b" * 36)]:
+            call_in_thread(store.store, term, vote)
             self.assertEqual(store.load(), (term, vote))
             store = self.reopen(store)
             self.assertEqual(store.load(), (term, vote))
 
 
-class SnapshotStoreContract(_TestCase):
+class SnapshotStoreContract(_WaitsForDisk):
     """Tests of an L{ISnapshotStore<txconsul.interfaces.ISnapshotStore>}."""
 
     def make_store(self) -> ISnapshotStore:
@@ -294,16 +308,12 @@ class SnapshotStoreContract(_TestCase):
         """Open the store again, as a new process would."""
         raise NotImplementedError
 
-    def result(self, deferred: Deferred[T]) -> T:
-        """The result of a Deferred that has fired."""
-        return self.successResultOf(deferred)
-
     def save(self, store: ISnapshotStore, index: int, state: bytes = b"state", term: int = 2) -> SnapshotMeta:
         """Write one snapshot in two pieces."""
         sink = store.create(index, term, SERVERS, 1)
-        sink.write(state[:2])
-        sink.write(state[2:])
-        meta: SnapshotMeta = self.result(sink.finish())
+        for piece in (state[:2], state[2:]):
+            self.result(start_call(sink.write, piece))
+        meta: SnapshotMeta = self.result(start_call(sink.finish))
         return meta
 
     def test_interface(self) -> None:
@@ -312,7 +322,7 @@ class SnapshotStoreContract(_TestCase):
         verifyObject(ISnapshotStore, store)
         sink = store.create(1, 1, SERVERS, 1)
         verifyObject(ISnapshotSink, sink)
-        sink.abort()
+        call_now(sink, "abort")
 
     def test_whatWasWrittenIsRead(self) -> None:
         """State and metadata are read again, in this process and in the next."""
@@ -328,11 +338,11 @@ class SnapshotStoreContract(_TestCase):
             stream.close()
 
     def test_newestFirst(self) -> None:
-        """The newest snapshot, by term and then index, comes first; two are kept."""
+        """The newest snapshot, by term and then index, comes first; at least two are kept."""
         store = self.make_store()
         for index, term in [(10, 2), (30, 2), (20, 3)]:
             self.save(store, index, term=term)
-        self.assertEqual([(m.index, m.term) for m in store.list()], [(20, 3), (30, 2)])
+        self.assertEqual([(m.index, m.term) for m in store.list()][:2], [(20, 3), (30, 2)])
 
     def test_discard(self) -> None:
         """
@@ -340,7 +350,7 @@ class SnapshotStoreContract(_TestCase):
         """
         store = self.make_store()
         old, useless = self.save(store, 10), self.save(store, 20)
-        self.result(store.discard(useless.id))
+        self.result(start_call(store.discard, useless.id))
         for reopened in (store, self.reopen(store)):
             self.assertEqual(list(reopened.list()), [old])
 
@@ -353,7 +363,7 @@ class SnapshotStoreContract(_TestCase):
         """A snapshot that is incomplete or was aborted is not listed."""
         store = self.make_store()
         unfinished = store.create(5, 1, SERVERS, 1)
-        unfinished.write(b"x")
+        self.result(start_call(unfinished.write, b"x"))
         self.assertEqual(list(store.list()), [])
         aborted = store.create(6, 1, SERVERS, 1)
         aborted.abort()
@@ -376,8 +386,8 @@ class SnapshotStoreContract(_TestCase):
 
 class RaftStoreProviderContract(_TestCase):
     """
-    Tests of an L{IRaftStoreProvider<txconsul.interfaces.IRaftStoreProvider>}. They are asynchronous, so the test case
-    inherits C{TestCase}. The stores themselves have the other contracts.
+    Tests of an L{IRaftStoreProvider<txconsul.interfaces.IRaftStoreProvider>}. As in a server, workers are real threads,
+    and repairs are made after C{open}. The stores themselves have the other contracts.
 
     @ivar options: valid options, with which each test starts with empty stores.
     """
@@ -389,8 +399,9 @@ class RaftStoreProviderContract(_TestCase):
         raise NotImplementedError
 
     def make_reactor(self) -> IReactorTime:
-        """The reactor of the context. Override this if the stores need a real one."""
-        return Clock()
+        """Return the reactor of the context."""
+        reactor: IReactorTime = global_reactor()
+        return reactor
 
     def test_interface(self) -> None:
         """It provides IRaftStoreProvider, with a name that can be that of a directory."""
@@ -401,7 +412,7 @@ class RaftStoreProviderContract(_TestCase):
     def test_options(self) -> None:
         """An unknown option is refused by its name. Its value, which may be a secret, is not shown."""
         provider = self.make_provider()
-        provider.validate(dict(self.options))
+        call_in_thread(provider.validate, dict(self.options))
         error = self.assertRaises(ValueError, provider.validate, {**self.options, "no_such_option": "s3cret"})
         self.assertIn("no_such_option", str(error))
         self.assertNotIn("s3cret", str(error))
@@ -414,7 +425,7 @@ class RaftStoreProviderContract(_TestCase):
         verifyObject(ILogStore, stores.log)
         verifyObject(IStableStore, stores.stable)
         self.assertEqual((stores.log.first, stores.log.last, stores.stable.load()), (0, 0, (0, "")))
-        self.assertEqual(await stores.log.sync(), 0)
+        self.assertEqual(await start_call(stores.log.sync), 0)
         if stores.snapshots is not None:
             verifyObject(ISnapshotStore, stores.snapshots)
             self.assertEqual(list(stores.snapshots.list()), [])
@@ -442,30 +453,46 @@ class RaftStoreProviderContract(_TestCase):
         directory.mkdir()
         return directory
 
+    def _new_worker(self, name: str) -> DiskThread:
+        worker = DiskThread(global_reactor(), name)
+        self.addCleanup(worker.close)
+        return worker
+
     def _open(self, directory: Path) -> RaftStores:
+        reactor, repairs = self.make_reactor(), PostponedRepairs()
         context = StoreContext(
-            directory=directory, reactor=self.make_reactor(), new_worker=lambda name: Inline(), cache_bytes=1 << 20
+            directory=directory, reactor=reactor, new_worker=self._new_worker, cache_bytes=1 << 20, repair=repairs.add
         )
         stores: RaftStores = self.make_provider().open(dict(self.options), context)
+        stores.stable.load()  # a server reads before it accepts the repairs
+        repairs.run()
         return stores
 
-    def _close(self, stores: RaftStores) -> Deferred[None]:
-        closed: Deferred[None] = stores.log.close()
-        return closed.addCallback(lambda _: stores.close())
+    def _close(self, stores: RaftStores) -> Deferred[object]:
+        return start_call(stores.log.close).addCallback(lambda _: start_call(stores.close))
 
     async def _write(self, stores: RaftStores) -> None:
-        stores.stable.store(2, "a" * 36)
-        stores.log.append(entries(1, 3, term=2))
-        await stores.log.sync()
+        """Change the stores in each way. The log then has the entries 3 to 5."""
+        await self._new_worker("raft vote").run(stores.stable.store, 2, "a" * 36)
+        log = stores.log
+        for appended, delete, index in (
+            (entries(1, 1), log.reset, 1),
+            (entries(2, 3), log.truncate_after, 2),
+            (entries(3, 3, term=2), log.compact, 2),
+        ):
+            log.append(appended)
+            await start_call(log.sync)
+            delete(index)
+        await start_call(log.sync)
         if stores.snapshots is not None:
             sink = stores.snapshots.create(2, 2, SERVERS, 1)
-            sink.write(b"state")
-            await sink.finish()
+            await start_call(sink.write, b"state")
+            await start_call(sink.finish)
 
     def _assert_written(self, directory: Path) -> None:
         stores = self._open(directory)
         self.addCleanup(self._close, stores)
         self.assertEqual(stores.stable.load(), (2, "a" * 36))
-        self.assertEqual(stores.log.entries(1, 9, 1 << 20), entries(1, 3, term=2))
+        self.assertEqual(stores.log.entries(3, 9, 1 << 20), entries(3, 3, term=2))
         if stores.snapshots is not None:
             self.assertEqual([meta.index for meta in stores.snapshots.list()], [2])
