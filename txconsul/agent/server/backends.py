@@ -201,8 +201,8 @@ class OpenBackend:
         for owner in () if self._stores is None else (self.log, self._stores):
             try:
                 await self._caller.start(owner, "close")
-            except Exception:
-                _log.failure("Cannot close the Raft backend {name}", name=self._provider.name)
+            except Exception as error:
+                _log.error("Cannot close the Raft backend {name}: {error}", name=self._provider.name, error=error)
         for worker in self._workers:
             await worker.close()
 

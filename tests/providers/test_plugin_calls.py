@@ -1,0 +1,152 @@
+"""The caller of plugins, and the proxies for their objects. L{tests.providers.test_plugin_faults} uses whole agents."""
+
+from __future__ import annotations
+
+import gc
+import json
+from inspect import unwrap
+from typing import Any
+
+from twisted.internet.defer import Deferred, fail, inlineCallbacks, succeed
+from twisted.internet.error import ConnectError, ConnectionRefusedError, DNSLookupError
+from twisted.internet.task import Clock
+from twisted.internet.testing import EventLoggingObserver
+from twisted.logger import formatEvent, globalLogPublisher
+from twisted.trial.unittest import SynchronousTestCase
+from zope.interface import directlyProvides
+
+from tests.providers.sample_plugins import crash, returning
+from txconsul.agent.full_collection import UnhandledErrors
+from txconsul.errors import DiskFailed
+from txconsul.interfaces import IReservingLogStore, ISecureNetwork, ISinglePortNetwork
+from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut, plugin_log
+from txconsul.providers.plugin_proxies import log_proxy, network_proxy, snapshots_proxy, stable_proxy
+from txconsul.storage.backend_marker import MarkingLog
+from txconsul.storage.disk_thread import Inline
+
+
+class Own:
+    """An object of a plugin."""
+
+    def __init__(self, *interfaces: Any, **methods: object) -> None:
+        vars(self).update(methods)
+        directlyProvides(self, *interfaces)
+
+    def plain(self) -> None:
+        json.loads("")
+
+    async def coroutine(self) -> None:
+        json.loads("")
+
+    @inlineCallbacks
+    def generator(self) -> Any:
+        yield json.loads("")
+
+    def without_traceback(self) -> Deferred[None]:
+        return fail(KeyError())
+
+    last = property(crash)
+
+
+class CallerCase(SynchronousTestCase):
+    def setUp(self) -> None:
+        self.clock = Clock()
+        self.events = EventLoggingObserver.createWithCleanup(self, globalLogPublisher)
+        self.caller = PluginCaller("the plugin", Own(), error=DiskFailed, log=plugin_log(self.clock))
+
+
+class CallerTests(CallerCase):
+    def test_place(self) -> None:
+        """The log has the line in the plugin, not that in a library."""
+        for name, offset in (("plain", 1), ("coroutine", 1), ("generator", 2), ("without_traceback", 0)):
+            self.failureResultOf(self.caller.start(Own(), name), DiskFailed)
+            line = unwrap(getattr(Own, name)).__code__.co_firstlineno + offset
+            self.assertIn(f"in {name} at {__file__}:{line}", formatEvent(self.events[-1]))
+
+    def test_errorForClients(self) -> None:
+        """Where the secrets are not known, the error has neither the exception's text nor a file."""
+        error = self.assertRaises(DiskFailed, self.caller.call, Own(run=crash), "run")
+        self.assertEqual(str(error), "the plugin failed with KeyError")
+
+    def test_onceAMinute(self) -> None:
+        for _ in range(61):
+            self.caller.attempt(Own(), "plain")
+            self.clock.advance(1)
+        self.assertEqual(len(self.events), 2)
+
+    def test_formsOfResults(self) -> None:
+        class Awaited:
+            def __await__(self) -> Any:
+                return succeed(1).__await__()
+
+        kept = succeed(1)
+        for run in (lambda: 1, returning(1), Awaited, lambda: kept, lambda: kept):
+            self.assertEqual(self.successResultOf(self.caller.wait(self.clock, 1, Own(run=run), "run")), 1)
+
+    def test_cancellerRaises(self) -> None:
+        waiting = self.caller.wait(self.clock, 1, Own(run=lambda: Deferred(crash)), "run")
+        self.clock.advance(1)
+        self.failureResultOf(waiting, PluginTimedOut)
+
+    def test_unhandledError(self) -> None:
+        """It is logged within a minute, although its Deferred is in a reference cycle."""
+        gc.disable()
+        self.addCleanup(gc.enable)
+        UnhandledErrors(self.clock).startService()
+        cycle: list[object] = [fail(ZeroDivisionError())]
+        cycle.append(cycle)
+        del cycle
+        self.clock.advance(59)
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
+
+
+class NetworkTests(CallerCase):
+    def test_markers(self) -> None:
+        proxy = network_proxy(Own(ISinglePortNetwork), self.caller)
+        self.assertEqual((ISinglePortNetwork.providedBy(proxy), ISecureNetwork.providedBy(proxy)), (True, False))
+
+    def test_errorsOfInterface(self) -> None:
+        proxy = network_proxy(Own(connect_to_server=crash, resolve=crash), self.caller)
+        self.failureResultOf(proxy.connect_to_server(), ConnectError)
+        self.failureResultOf(proxy.resolve(), DNSLookupError)
+
+    def test_refusedConnection(self) -> None:
+        """It is no fault of the plugin."""
+        proxy = network_proxy(Own(connect=lambda: fail(ConnectionRefusedError())), self.caller)
+        self.failureResultOf(proxy.connect(), ConnectionRefusedError)
+        self.assertEqual(len(self.events), 0)
+
+    def test_portCannotStop(self) -> None:
+        """That does not interrupt the agent's stop."""
+        proxy = network_proxy(Own(listen=lambda: Own(stopListening=crash)), self.caller)
+        self.successResultOf(self.successResultOf(proxy.listen()).stopListening())
+
+
+class StoreTests(CallerCase):
+    def sink(self, **methods: object) -> Any:
+        return snapshots_proxy(Own(create=lambda: Own(**methods)), self.caller).create()
+
+    def test_coroutineStoresNoVote(self) -> None:
+        """Nothing would run it, so the vote must not count as stored."""
+        self.assertRaises(DiskFailed, stable_proxy(Own(store=returning(None)), self.caller).store, 1, "a")
+
+    def test_property(self) -> None:
+        self.assertRaises(DiskFailed, getattr, log_proxy(Own(), self.caller), "last")
+
+    def test_reserve(self) -> None:
+        log = MarkingLog(log_proxy(Own(IReservingLogStore, append_reserved=crash), self.caller), None, Inline())
+        self.assertRaises(DiskFailed, IReservingLogStore(log).append_reserved, [])
+
+    def test_lateErrorOfWrite(self) -> None:
+        """A snapshot that lacks a part is aborted, and not finished."""
+        written, calls = Deferred[None](), list[str]()
+        sink = self.sink(write=lambda data: written, finish=lambda: None, abort=lambda: calls.append("abort"))
+        sink.write(b"a")
+        finished = sink.finish()
+        written.errback(OSError())
+        self.failureResultOf(finished, DiskFailed)
+        self.assertEqual(calls, ["abort"])
+
+    def test_abortRaises(self) -> None:
+        self.sink(abort=crash).abort()
+        self.assertIn("KeyError in abort", formatEvent(self.events[0]))
