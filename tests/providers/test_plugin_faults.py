@@ -265,7 +265,7 @@ USES: dict[Callable[[Run], None], str] = {
     use_check: "ICheckKind ICheck",
     use_metric_sink: "IMetricExporterFactory IMetricExporter",
     use_auth_method: "IAuthMethodFactory IAuthMethod",
-    use_authority: "ICAProviderFactory ICAProvider IExternalCAProvider",
+    use_authority: "ICAProviderFactory IPrimaryCAProvider ICAProvider IExternalCAProvider",
     use_backend: "IRaftStoreProvider ILogStore IReservingLogStore IStableStore ISnapshotStore ISnapshotSink",
 }
 
