@@ -12,6 +12,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.interfaces import INetwork
+from txconsul.net.dialing import factory_for
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.transports.context import TransportContext
@@ -77,7 +78,7 @@ class TLSLink(FramedLink):
             raise HandshakeRefused("this agent has no certificate yet") from None
         connection = GossipConnection(self.tls, self._handshakes, self.clock, is_client=True)
         try:
-            await super()._connect(description, connection)
+            await self.below.connect(description, factory_for(lambda: connection))
         except Exception:
             connection.established.addErrback(lambda _: None).cancel()
             raise
