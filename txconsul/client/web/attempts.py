@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, MutableMapping
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -124,6 +124,11 @@ class Attempts:
     def tls_name(self) -> str:
         """Return the name that a certificate must have outside the mesh; empty without TLS."""
         return self._request.host.removesuffix(".") if self._request.scheme == "https" else ""
+
+    def add_headers(self, headers: MutableMapping[str, Any]) -> None:
+        """Tell an instance in the mesh the scheme of the URL, as the caller's sidecar would."""
+        if self.destination:
+            headers.setdefault("X-Forwarded-Proto", self._request.scheme)
 
     def first(self) -> Address:
         """

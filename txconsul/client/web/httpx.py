@@ -109,6 +109,7 @@ def _for_instance(request: httpx.Request, attempts: Attempts, address: Address) 
         stream=request.stream,
         extensions={**request.extensions, "sni_hostname": name} if name else request.extensions,
     )
+    attempts.add_headers(attempt.headers)
     return attempt, attempts.destination or name
 
 

@@ -109,7 +109,7 @@ class ConsulAdapter(BaseAdapter):
         try:
             while True:
                 try:
-                    return pool.send(_for_instance(request, attempts.scheme, address), **settings)
+                    return pool.send(_for_instance(request, attempts, address), **settings)
                 except requests.RequestException as error:
                     error.request = request
                     address = _next_address(attempts, error)
@@ -142,12 +142,13 @@ def _connect_timeout(timeout: Any) -> float | None:
     return seconds if isinstance(seconds, int | float) else None
 
 
-def _for_instance(request: requests.PreparedRequest, scheme: str, address: Address) -> requests.PreparedRequest:
+def _for_instance(request: requests.PreparedRequest, attempts: Attempts, address: Address) -> requests.PreparedRequest:
     """Return a copy for an instance. The session makes redirects from the original, which must not get a C{Host}."""
     attempt = request.copy()
-    attempt.url = f"{scheme}://{join_address(*address)}{request.path_url}"
+    attempt.url = f"{attempts.scheme}://{join_address(*address)}{request.path_url}"
     attempt.headers.setdefault("Host", urlsplit(request.url or "").netloc.rpartition("@")[2])
     attempt.headers.pop("Proxy-Authorization", None)  # at a redirect, the session adds the password of HTTP_PROXY
+    attempts.add_headers(attempt.headers)
     return attempt
 
 
