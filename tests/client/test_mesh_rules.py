@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds
 from txconsul.client.mesh.instances import InstanceGroup
+from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.connect.spiffe import ServiceID
 from txconsul.testing import MemoryCluster
@@ -68,6 +69,30 @@ class VerdictTests(SynchronousTestCase):
         for default in (True, False):
             rules = IntentionRules("db", [intention], default)
             self.assertIn("JWT", rules.denial(ServiceID("trust.consul", "dc1", "web")))
+
+
+class LeadingSlashesTests(SynchronousTestCase):
+    def verdicts(self, denied, *paths):
+        """Return the verdicts for some paths under both default policies, if all but one kind of path is allowed."""
+        intention = {"SourceName": "web", "Permissions": [{"Action": "deny", "HTTP": denied}, *PATHS]}
+        caller, verdicts = ServiceID("trust.consul", "dc1", "web"), set()
+        for default, path in product((True, False), paths):
+            rules, request = IntentionRules("db", [intention], default), JudgedRequest(b"GET", path, b"", ())
+            verdicts.add("deny" if rules.request_denial(caller, request, is_normalized=True) else "allow")
+        return verdicts
+
+    def test_countAsOne(self):
+        paths = b"//v1/admin", b"///v1/admin", b"/%2Fv1/admin", b"/%2f/v1%2Fadmin"
+        for kind in ("PathExact", "PathPrefix", "PathRegex"):
+            self.assertEqual(self.verdicts({kind: "/v1/admin"}, *paths), {"deny"}, kind)
+
+    def test_otherPathsPass(self):
+        paths = b"//", b"//v1/hello", b"/%2Fv1/hello", b"/v1//admin", b"/%252Fv1/admin"
+        self.assertEqual(self.verdicts({"PathPrefix": "/v1/admin"}, *paths), {"allow"})
+
+    def test_denialOfTwoSlashes(self):
+        """It also holds for escaped ones, since other frameworks do not merge them."""
+        self.assertEqual(self.verdicts({"PathPrefix": "//"}, b"//a", b"/%2Fa"), {"deny"})
 
 
 class InstanceGroupTests(SynchronousTestCase):

@@ -80,6 +80,11 @@ def outcome(response):
     return response.status, response.json()["path"] if response.status == 200 else response.headers.get("location")
 
 
+def is_judged_again(target):
+    """Return whether a normalized path still has an escape, or several leading slashes."""
+    return "%" in target.partition("?")[0] or target.startswith("//")
+
+
 class ComparisonTests(MeshTestCase):
     def write_rules(self, number, rng):
         """Write random permissions. Only they allow the path that is returned."""
@@ -98,7 +103,7 @@ class ComparisonTests(MeshTestCase):
         return marker, permissions
 
     def test_randomRequests(self):
-        """Both give the same status and path. Only a path that still has an escape may be denied by us alone."""
+        """Both give the same status and path. Only a path that is judged again may be denied by us alone."""
         cluster, rng = self.cluster, Random(SEED_BASE)
         ours, _ = start_uvicorn(cluster, "web", ECHO, "--http=h11")
         envoy = cluster.service("web", "http").address
@@ -118,7 +123,7 @@ class ComparisonTests(MeshTestCase):
             )
             for request in (random_request(rng) for _ in range(REQUESTS)):
                 expected, found = (outcome(caller.request(one, *request)) for one in (envoy, ours))
-                is_stricter = expected[0] == 200 and found[0] == 403 and "%" in expected[1].partition("?")[0]
+                is_stricter = expected[0] == 200 and found[0] == 403 and is_judged_again(expected[1])
                 statuses["stricter" if is_stricter else expected[0]] += 1
                 if found != expected and not is_stricter:
                     differences.append(f"{request}: {found} instead of {expected}; {normalization} {permissions[2:]}")

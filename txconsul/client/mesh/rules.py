@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from typing import Any
 from urllib.parse import unquote_to_bytes
@@ -84,7 +84,7 @@ class IntentionRules:
         """
         Return why a verified service of this trust domain may not send a request; empty if it may.
 
-        Unlike Envoy, this also judges the decoded path, since that is what the application sees.
+        Unlike Envoy, this also judges the path as the application may see it.
 
         @param is_normalized: whether dot segments were resolved, so that hidden ones are denied.
         """
@@ -99,8 +99,7 @@ class IntentionRules:
             if matchers is None:
                 return self.denial(caller)
             as_sent, as_decoded = matchers
-            decoded = request._replace(path=unquote_to_bytes(path)) if b"%" in path else request
-            if self.default_allow in (as_sent(request), as_decoded(decoded)):
+            if self.default_allow in (as_sent(request), *map(as_decoded, _as_applications_see(request))):
                 return "the permissions of its intention do not allow the request"
         except InvalidRequest as error:
             return f"its intention cannot be applied: {error}"
@@ -131,6 +130,14 @@ class IntentionRules:
             return f"the L7 intention {pair} has permissions, which need a check of each request"
         flag = "-replace " if pair == f"{caller.service} => {self.service}" else ""
         return f"the intention {pair} denies it. To allow it, run: txconsul intention create {flag}{names}"
+
+
+def _as_applications_see(request: JudgedRequest) -> Iterator[JudgedRequest]:
+    """Yield a request with its path decoded. If that has several leading slashes, also with one, as Flask routes it."""
+    decoded = request._replace(path=unquote_to_bytes(request.path)) if b"%" in request.path else request
+    yield decoded
+    if decoded.path.startswith(b"//"):
+        yield decoded._replace(path=b"/" + decoded.path.lstrip(b"/"))
 
 
 @cache
