@@ -11,8 +11,10 @@ from tests.client.mesh_programs import Greeter, Keeping, ProgramsTestCase
 from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.client import Client, MeshClientEndpoint
-from txconsul.client.mesh.data_plane import UNUSED_SECONDS, UPGRADE_SECONDS, data_plane
+from txconsul.client.connection import Connection
+from txconsul.client.mesh.data_plane import UNUSED_SECONDS, UPGRADE_SECONDS, DataPlane, data_plane
 from txconsul.client.mesh.inbound import REVIEW_SECONDS
+from txconsul.client.mesh.subscribed import Subscribed
 from txconsul.client.mesh.subscriber import Subscriber
 from txconsul.records.mesh.subscriptions import DEFAULT_POLICY, INTENTIONS, LEAF, SUBSCRIPTIONS_MAX, MeshSubscription
 
@@ -157,20 +159,104 @@ class StreamTests(DataPlaneTestCase):
             self.assertWorks(endpoint)
         self.assertEqual((first.is_lost, len(refusing)), (False, 1))
 
-    def test_tokenFile(self):
-        """A server and its registration use the token that replaces a deleted one."""
-        file = Path(self.mktemp())
-        file.write_text(self.token("db"))
-        variables, usual = {"CONSUL_HTTP_TOKEN_FILE": str(file)}, self.client
-        self.client = lambda _: Client(
-            f"{self.agent.address}:8500", network=self.host, environment=variables, idle_max=0
-        )
+
+class TokenFileTestCase(DataPlaneTestCase):
+    """C{web} has called C{db}. Both have token files, and read them only after a refusal or for a new stream."""
+
+    def setUp(self):
+        super().setUp()
+        self.without_timer = self.patch(DataPlane, "_keep_tidying", lambda plane: plane.runtime.sleep(0))
+        self.files = {service: Path(self.mktemp()) for service in ("web", "db")}
+        for service, file in self.files.items():
+            file.write_text(self.token(service))
         self.serve()
-        self.client = usual
-        self.delete_token("db")
-        file.write_text(self.token("db") + "\n")
+        self.caller = self.endpoint()
+        self.assertWorks(self.caller)
+
+    def client(self, service):
+        variables = {"CONSUL_HTTP_TOKEN_FILE": str(self.files[service])}
+        return Client(f"{self.agent.address}:8500", network=self.host, environment=variables, idle_max=0)
+
+    def replace_file(self, service):
+        """Write a new token to the file of a service. Return the API's path of the old one."""
+        accessor = self.ask("GET", f"acl/tokens?servicename={service}").json()[0]["AccessorID"]
+        del self.tokens[service]
+        self.files[service].write_text(self.token(service) + "\n")
+        return f"acl/token/{accessor}"
+
+    def record_withdrawals(self):
+        """Return a list that gets each subscription whose value is withdrawn."""
+        withdrawn, fail = [], Subscribed.fail
+
+        def record(subscribed, problem, *, is_withdrawn):
+            if is_withdrawn and subscribed.value is not None:
+                withdrawn.append(subscribed.key)
+            fail(subscribed, problem, is_withdrawn=is_withdrawn)
+
+        self.patch(Subscribed, "fail", record)
+        return withdrawn
+
+
+class TokenFileMixin:
+    def test_oldTokenDeleted(self):
+        """Neither a server nor a caller is without its values at any time."""
+        withdrawn = self.record_withdrawals()
+        for service in self.files:
+            self.ask("DELETE", self.replace_file(service))
         self.cluster.advance(45)
-        self.assertWorks()
+        self.assertWorks(self.caller)
+        self.assertEqual(withdrawn, [])
+
+    def test_unchangedFile(self):
+        self.delete_token("web")
+        self.cluster.advance(35)
+        self.assertNoConnection("ACL not found", self.caller)
+
+
+@slow
+class TokenFileTests(TokenFileMixin, TokenFileTestCase):
+    def test_replacedAfterRefusal(self):
+        """A server that has stopped finds the new token by itself."""
+        self.without_timer.restore()
+        self.files["cache"] = file = Path(self.mktemp())
+        file.write_text(self.token("cache"))
+        self.serve("cache", 8444)
+        self.delete_token("cache")
+        self.cluster.advance(35)
+        file.write_text(self.token("cache"))
+        self.cluster.advance(15)
+        self.assertWorks(self.endpoint("cache"))
+
+    def test_newTokenRefusedToo(self):
+        self.files["web"].write_text("unknown")
+        self.delete_token("web")
+        self.cluster.advance(35)
+        self.assertNoConnection("ACL not found", self.caller)
+
+    def test_replacedWhileStreamOpens(self):
+        withdrawn, open_lines = self.record_withdrawals(), Connection.open_lines
+
+        def replace_and_open(*arguments):
+            self.files["web"].write_text(self.token("web"))
+            return open_lines(*arguments)
+
+        self.patch(Connection, "open_lines", replace_and_open)
+        self.files["web"].write_text("unknown")
+        self.assertNoConnection("no healthy instance", self.endpoint("other"))
+        self.assertEqual(withdrawn, [])
+
+    def test_oldTokenSeesNoInstances(self):
+        """A list from which all instances were filtered counts as a refusal."""
+        caller = self.endpoint(consistency="consistent")
+        self.ask("PUT", "acl/policy", {"Name": "no-nodes", "Rules": 'service_prefix "" { policy = "write" }'})
+        self.ask("PUT", self.replace_file("web"), {"Policies": [{"Name": "no-nodes"}]})
+        self.cluster.advance(35)
+        self.assertWorks(caller)
+
+
+@slow
+class OlderAgentTokenFileTests(TokenFileMixin, TokenFileTestCase):
+    settings = WITHOUT_STREAMS
 
 
 class ClosingMixin:

@@ -154,6 +154,11 @@ class Connection:
             agent.use_credentials(address.settings)
         return True
 
+    def is_token_replaced(self, token: str) -> bool:
+        """In the runtime: read the token's file, and return whether requests now have another token than this one."""
+        self.read_token_again()
+        return self.first_agent.settings.token != token
+
     def move_to(self, settings: ClientSettings) -> None:
         """Use the agent of these settings from now on, if it has another address. Waiting watches start again there."""
         if settings.address == self.first_address:
@@ -327,7 +332,7 @@ class Connection:
                 with pool.agents[number].probed() if probed else nullcontext():
                     token = self.first_agent.settings.token
                     response = await pool.agents[number].request(method, target, body, seconds)
-                if response.status == 403 and (self.read_token_again() or self.first_agent.settings.token != token):
+                if (response.status == 403 or is_all_filtered(response)) and self.is_token_replaced(token):
                     order.insert(0, number)
                     continue
                 status = f"{response.status} {response.reason}".strip()
@@ -366,3 +371,8 @@ def index_of(response: Response) -> int:
 def is_filtered(response: Response) -> bool:
     """Whether results were left out for lack of a permission. The anonymous token is never told so."""
     return response.headers.get("x-consul-results-filtered-by-acls") == "true"
+
+
+def is_all_filtered(response: Response) -> bool:
+    """Return whether a list is empty only for lack of a permission."""
+    return is_filtered(response) and response.body.strip() == b"[]"

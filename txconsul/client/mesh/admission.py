@@ -73,7 +73,7 @@ class CallerAdmission(Service):
         if self._following is not None:
             self._following.cancel()
         self.inbound.stop()
-        return self.inbound.subscriber.settled()
+        return self.inbound.subscriber.wait_until_released()
 
     # ---- new connections ----
 

@@ -67,7 +67,7 @@ class DataPlane:
     """
     The subscriptions of a process at one agent, with one token. It runs while it has any.
 
-    Any thread may read its attributes, and call L{subscribe}. The other methods are for its C{runtime}.
+    Any thread may read its attributes, and call L{subscribe} and L{add_caller}. All else is for its C{runtime}.
 
     @ivar connection: to the agent. No client closes it.
     @ivar is_polling: whether the agent has no streams. The default policy is then unknown.
@@ -89,6 +89,7 @@ class DataPlane:
         self._running: Task[None] | None = None
         self._waiting: Scope | None = None
         self._is_outdated = False
+        self._stream_token = ""
         self._cancel_gathering: Function | None = None
         self._polls: dict[Subscribed, Task[None]] = {}
         self._logged: dict[MeshSubscription | None, str] = {}
@@ -118,7 +119,13 @@ class DataPlane:
             self.subscriptions[key].holders -= 1
         self._end_unused(self.runtime.seconds() - UNUSED_SECONDS)
 
-    def remove_caller(self, connection: Connection) -> None:
+    def add_caller(self, connection: Connection) -> None:
+        """From any thread: count a client among the callers until it is closed."""
+        if connection not in self.callers:
+            self.callers.add(connection)
+            connection.on_close.add(self._remove_caller)
+
+    def _remove_caller(self, connection: Connection) -> None:
         """From any runtime: a client was closed. If it was the last caller, its subscriptions end at once."""
         self.callers.discard(connection)
         self.runtime.submit(lambda: None if self.callers else self._end_unused(inf))
@@ -182,6 +189,8 @@ class DataPlane:
                     self._on_agent_responds(is_polling=True)
                     pause = UPGRADE_SECONDS
                 except ClientError as error:
+                    if _refuses_token(error) and self.connection.is_token_replaced(self._stream_token):
+                        continue
                     # The agent judges a token by the certificates. Another thread may have asked for one too late.
                     if not _refuses_token(error) or (leaves and leaves >= self._leaves()):
                         self._on_stream_error(error)
@@ -204,6 +213,7 @@ class DataPlane:
     async def _follow_stream(self) -> None:
         """Open the stream, and apply its updates until it is interrupted."""
         self.connection.read_token_again()
+        self._stream_token = self.connection.first_agent.settings.token
         self._end_unused(-inf)
         subscriptions = [*self.subscriptions.values()]
         lines = await self._open([replace(one.key, digest=one.digest) for one in subscriptions])
@@ -240,7 +250,9 @@ class DataPlane:
         try:
             update = json.loads(line)
             subscribed = subscriptions[update["ID"]]
-            if "Error" in update:
+            if update.get("Withdrawn") and self.connection.is_token_replaced(self._stream_token):
+                self._interrupt()  # the value stays until the agent has judged the new token
+            elif "Error" in update:
                 self._fail(subscribed, update["Error"], is_withdrawn=update["Withdrawn"])
             else:
                 subscribed.update(update["Value"], update["Index"], update["Digest"], is_stored=update["Stored"])
@@ -287,7 +299,7 @@ class DataPlane:
     async def _keep_tidying(self) -> None:
         while True:
             await self.runtime.sleep(HEARTBEAT_SECONDS)
-            if self.connection.read_token_again():
+            if self.connection.is_token_replaced(self._stream_token):
                 self._interrupt()
             if not self.absence:
                 self._end_unused(self.runtime.seconds() - UNUSED_SECONDS)
@@ -297,7 +309,8 @@ class DataPlane:
     def refresh(self, subscribed: Subscribed) -> None:
         """Read a subscription that is not watched, unless that has begun."""
         if self.is_polling and subscribed not in self._polls and self.subscriptions.get(subscribed.key) is subscribed:
-            self._polls[subscribed] = self.runtime.spawn(self._read_once(subscribed))
+            reading = self._polls[subscribed] = self.runtime.spawn(self._read_once(subscribed))
+            reading.add_callback(lambda: self._on_read_ended(subscribed, reading))
 
     def watch(self, subscribed: Subscribed) -> None:
         """Keep a subscription current by blocking queries, unless there are too many."""
@@ -315,19 +328,22 @@ class DataPlane:
                 self._polls[subscribed] = self.runtime.spawn(self._keep_polling(subscribed))
 
     async def _read_once(self, subscribed: Subscribed) -> None:
-        def mark_as_read() -> None:
-            subscribed.read_at = self.runtime.seconds()
-            self._announce()
-
-        cancel = self.runtime.call_later(PATIENCE_SECONDS, mark_as_read)
+        """Read a value. Its users wait for the response, or go on with the last value after L{PATIENCE_SECONDS}."""
+        cancel_timer = self.runtime.call_later(PATIENCE_SECONDS, lambda: self._mark_as_read(subscribed))
         try:
-            await self.runtime.sleep(0)
             await self._poll(subscribed, 0)
         finally:
-            cancel()
-        del self._polls[subscribed]
-        mark_as_read()
-        if subscribed.is_watched:
+            cancel_timer()
+        self._mark_as_read(subscribed)
+
+    def _mark_as_read(self, subscribed: Subscribed) -> None:
+        subscribed.read_at = self.runtime.seconds()
+        self._announce()
+
+    def _on_read_ended(self, subscribed: Subscribed, reading: Task[None]) -> None:
+        if self._polls.get(subscribed) is reading:  # a cancelled read was removed already
+            del self._polls[subscribed]
+        if subscribed.is_watched:  # a watch that was asked for during the read begins now
             self._update_polls()
 
     async def _keep_polling(self, subscribed: Subscribed) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
-from txconsul.client.connection import Connection, index_of, is_filtered
+from txconsul.client.connection import Connection, index_of, is_all_filtered
 from txconsul.client.errors import ClientError, Refused
 from txconsul.client.mesh.instances import rows_in
 from txconsul.client.mesh.subscribed import Subscribed
@@ -90,6 +90,6 @@ def _value(key: MeshSubscription, response: Response) -> Any:
 def _instance_rows(key: MeshSubscription, response: Response) -> list[InstanceRow]:
     if response.status == 403:  # agents do not name the permission for this route
         raise Refused(403, f"{response.text.strip()}: {missing_read_permission(key.name)}")
-    if is_filtered(response) and response.body.strip() == b"[]":
+    if is_all_filtered(response):
         raise Refused(403, f"Permission denied: {missing_read_permission(key.name)}")
     return rows_in(response.json(), key.tag)

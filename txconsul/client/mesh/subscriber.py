@@ -122,22 +122,26 @@ class Subscriber:
 
     @property
     def plane(self) -> DataPlane:
-        """Return the data plane. It is another one after a fork, and after the client has moved to another agent."""
-        plane, connection = self._plane, self.connection
-        if plane is None or plane.process != os.getpid() or self._address != connection.first_address:
-            held = self._held
-            self.hold(())
-            plane = self._plane = data_plane(connection)
-            self._address = connection.first_address
-            self.hold(held)
-        if self._is_caller and connection not in plane.callers:
-            plane.callers.add(connection)
-            connection.on_close.add(plane.remove_caller)
+        """Return the present data plane. If that is a new one, the held subscriptions move to it first."""
+        if self._plane is None or self._needs_new_plane(self._plane):
+            return self._move_subscriptions(data_plane(self.connection))
+        return self._plane
+
+    def _needs_new_plane(self, plane: DataPlane) -> bool:
+        """Return whether the process was forked, or the client has moved to another agent."""
+        return plane.process != os.getpid() or self._address != self.connection.first_address
+
+    def _move_subscriptions(self, plane: DataPlane) -> DataPlane:
+        """Hold the subscriptions at another data plane, and return it."""
+        held = self._held
+        self.hold(())
+        self._plane, self._address = plane, self.connection.first_address
+        self.hold(held)
         return plane
 
     def hold(self, keys: Sequence[MeshSubscription]) -> None:
         """Keep these subscriptions whether they are used or not, instead of those of the last call."""
-        plane = self.plane if self._plane is None and keys else self._plane
+        plane = self.plane if keys else self._plane  # a mere release needs no new data plane
         before, self._held = self._held, keys
         if plane is not None and plane.process == os.getpid() and (keys or before):
 
@@ -149,7 +153,10 @@ class Subscriber:
 
     def view(self) -> PlaneView:
         """Begin a use of the present values."""
-        return PlaneView(self.plane, watches=self._watches, is_use=self._is_caller)
+        plane = self.plane
+        if self._is_caller:
+            plane.add_caller(self.connection)
+        return PlaneView(plane, watches=self._watches, is_use=self._is_caller)
 
     async def result(self, compute: Callable[[PlaneView], T]) -> T:
         """In a user's event loop: return the result of a function, as soon as it no longer raises L{NotArrived}."""
@@ -195,12 +202,7 @@ class Subscriber:
 
         return AwaitableResult(ExternalTask(plane.runtime, wait()))
 
-    def settled(self) -> AwaitableResult[None]:
-        """In a user's event loop: wait until the data plane has carried out the last L{hold}, and closed its socket."""
-        runtime = self.plane.runtime
-
-        async def wait() -> None:
-            for _ in range(2):  # Twisted closes sockets in the next turn
-                await runtime.sleep(0)
-
-        return AwaitableResult(ExternalTask(runtime, wait()))
+    def wait_until_released(self) -> AwaitableResult[None]:
+        """In a user's event loop: wait until the last L{hold} has taken effect, and unused sockets are closed."""
+        runtime = self.plane.runtime  # it runs calls in order, and closes an aborted socket before any later timer
+        return AwaitableResult(ExternalTask(runtime, runtime.sleep(0)))
