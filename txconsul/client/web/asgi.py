@@ -47,6 +47,9 @@ _log = logging.getLogger(__name__)
 class RegisteredApp:
     """Registers an application when it is ready, and deregisters it before its server stops to listen."""
 
+    #: Whether the server is known to serve an application that raises an exception in its startup.
+    _is_lifespan_optional = False
+
     def __init__(
         self,
         app: Application,
@@ -84,7 +87,7 @@ class RegisteredApp:
         self._has_warned = False
 
     def _is_ready(self) -> bool:
-        """Return whether the instance may be registered once its server listens."""
+        """Return whether the server may begin to listen, and the instance may then be registered."""
         return True
 
     @property
@@ -131,8 +134,10 @@ class RegisteredApp:
 
         async def send_event(message: Message) -> None:
             events.append(message["type"])
+            if not message["type"].startswith("lifespan."):
+                raise RuntimeError(f"{message['type']} is no response to an event of the lifespan")
             if message["type"] == "lifespan.startup.complete":
-                worker.start()
+                await worker.start()
             else:
                 await stop()
             await send(message)
@@ -141,9 +146,13 @@ class RegisteredApp:
             try:
                 await self.app(scope, receive_event, send_event)
             except Exception as error:
-                if events:
+                # Django raises before it takes an event. Some applications respond as if to a request.
+                if not events or not events[-1].startswith("lifespan."):
+                    _log.debug("the application has no lifespan: %r", error)
+                elif events == ["lifespan.startup"] and self._is_lifespan_optional:
+                    _log.warning("the application is served without its lifespan, which has raised %r", error)
+                else:
                     raise
-                _log.debug("the application has no lifespan: %r", error)  # this is how Django says so
             # Respond to the events that the application has left.
             for event in ("lifespan.startup", "lifespan.shutdown"):
                 if event not in events:
@@ -172,8 +181,8 @@ class _Worker:
         self._is_stopping = asyncio.Event()
         self._draining: asyncio.Task[None] | None = None
 
-    def start(self) -> None:
-        """The application is ready."""
+    async def start(self) -> None:
+        """Take over the signals, and wait until the server may listen or must stop. Other workers serve meanwhile."""
         if threading.current_thread() is threading.main_thread():
             for number in _STOP_SIGNALS:
                 # Hypercorn's workers have no handler, and their parent sends SIGTERM to all when the first has ended.
@@ -181,7 +190,12 @@ class _Worker:
                     self._handlers[number] = handler
                     signal.signal(number, self._signal_received)
         server = getattr(self._handlers.get(signal.SIGTERM), "__self__", None)
-        self._registering = self._loop.create_task(self._keep_registered(server))
+        while not (self._is_ready() or self._signals or getattr(server, "should_exit", False)):
+            await asyncio.sleep(_POLL_SECONDS)
+        if self._signals:
+            self._pass_signal_on()  # there is nothing to drain
+        else:
+            self._registering = self._loop.create_task(self._keep_registered(server))
 
     async def stop(self) -> None:
         """The listener is closed, so it is too late to drain."""

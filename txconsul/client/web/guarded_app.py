@@ -54,7 +54,7 @@ class GuardedApp:
             return await self.app(scope, receive, send) if self._has_lifespan else None
         connection = scope.get("state", {}).pop(CONNECTION_KEY, None) or MeshConnection()
         try:
-            peer, request = await self._admit(connection, scope)
+            peer, request, protocol = await self._admit(connection, scope)
         except RedirectedPath as redirect:
             location = redirect.args[0] + (b"?" + scope["query_string"] if scope["query_string"] else b"")
             return await _respond(scope, send, 307, (b"location", location))
@@ -65,6 +65,8 @@ class GuardedApp:
         scope["raw_path"] = self._root_path.encode() + request.path
         scope["path"] = self._root_path + unquote(request.path.decode())
         scope["headers"] = [*request.headers]
+        scheme = _scheme_of(request, protocol)
+        scope["scheme"] = scheme.replace("http", "ws") if scope["type"] == "websocket" else scheme
         scope[KEY] = MeshCaller(peer.id.service, peer.id.datacenter)
         if scope["type"] != "websocket":
             return await self.app(scope, receive, send)
@@ -78,8 +80,8 @@ class GuardedApp:
                 self._reviewing.cancel()
                 self._reviewing = None
 
-    async def _admit(self, connection: MeshConnection, scope: Message) -> tuple[ConnectedService, JudgedRequest]:
-        """Return the caller of a request, and what the application gets of it. @raise TxconsulError: it is refused."""
+    async def _admit(self, connection: MeshConnection, scope: Message) -> tuple[ConnectedService, JudgedRequest, str]:
+        """Return the caller, the judged request and the service's protocol. @raise TxconsulError: it is refused."""
         if (peer := connection.peer) is None:
             raise PermissionDenied(connection.refusal)
         credentials, rules = self._inbound.present()
@@ -88,7 +90,7 @@ class GuardedApp:
         request = self._read(scope, peer, credentials)
         if denial := await self._denial(peer, request, credentials, rules):
             raise PermissionDenied(f"{peer.id} may not come in: {denial}")
-        return peer, request
+        return peer, request, credentials.requirements.protocol
 
     def _read(self, scope: Message, peer: ConnectedService, credentials: MeshCredentials) -> JudgedRequest:
         method, requirements = scope.get("method", "GET"), credentials.requirements
@@ -127,8 +129,17 @@ class GuardedApp:
                 ):
                     if denial := await self._denial(peer, request, credentials, rules):
                         self._listener.warn(f"Closing a WebSocket of {peer.id}: {denial}")
-                        connection.transport.abort()
+                        with suppress(AttributeError):  # from asyncio, if uvicorn has closed it twice already
+                            connection.transport.abort()
             await subscriber.change_of(state)
+
+
+def _scheme_of(request: JudgedRequest, protocol: str) -> str:
+    """Return the scheme that the caller names, or else the one that an application has behind Envoy."""
+    named = b",".join(value for name, value in request.headers if name == b"x-forwarded-proto").strip()
+    if named in (b"http", b"https"):
+        return named.decode()
+    return "https" if protocol in HTTP_LIKE else "http"
 
 
 def _without_underscores(headers: list[tuple[bytes, bytes]], action: str) -> list[tuple[bytes, bytes]]:

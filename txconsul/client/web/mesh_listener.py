@@ -1,4 +1,4 @@
-"""The connections of an asyncio server in the mesh: their handshakes, and who is at their other end."""
+"""The connections of an asyncio server in the mesh: their handshakes, their callers, and how they are closed."""
 
 from __future__ import annotations
 
@@ -6,8 +6,11 @@ import asyncio
 import logging
 import ssl
 import time
+from asyncio.proactor_events import BaseProactorEventLoop
+from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
+from math import inf
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -54,6 +57,13 @@ class MeshConnection:
     refusal = "the connection was not verified"
 
 
+class _PromptlyClosingTLS(ssl.SSLObject):
+    def unwrap(self) -> None:
+        """Write close_notify, and do not wait for the reply: a caller does not read the connections in its pool."""
+        with suppress(ssl.SSLError):
+            super().unwrap()
+
+
 class MeshListener(ssl.SSLContext):
     """
     A context for C{create_server}, which gives each handshake the newest certificate.
@@ -77,6 +87,25 @@ class MeshListener(ssl.SSLContext):
         self._warned: set[str] = set()
         self._warned_since = 0.0
 
+    def prepare(self, loop: Any) -> None:
+        """
+        Make an event loop close this context's connections as it does plain ones: when all that was written is sent.
+
+        By default it waits for the caller's close_notify, and drops the rest of a response after 30 seconds. uvicorn
+        passes no options to C{create_server}, so that method is wrapped. Call this before L{present_context}.
+        """
+        if isinstance(loop, BaseProactorEventLoop):
+            return  # without the wait, this loop of Windows would drop what TLS has buffered
+        create_server = loop.create_server
+
+        def create_with_options(*args: Any, **options: Any) -> Any:
+            if options.get("ssl") is self:
+                # uvicorn also makes a server for a worker that is stopped before it has a certificate.
+                options.update(ssl_shutdown_timeout=inf, start_serving=self._present is not None)
+            return create_server(*args, **options)
+
+        loop.create_server, self.sslobject_class = create_with_options, _PromptlyClosingTLS
+
     def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
         """Begin a handshake. The event loop calls this."""
         try:
@@ -92,6 +121,7 @@ class MeshListener(ssl.SSLContext):
             protocol = credentials.requirements.protocol
             uses_http2 = self._speaks_http2 and (self._offers_http2 or protocol in _NEED_HTTP2)
             self._present = credentials, server_context(credentials, ["h2", "http/1.1"] if uses_http2 else ["http/1.1"])
+            self._present[1].sslobject_class = self.sslobject_class
             if protocol in _NEED_HTTP2 and not uses_http2:
                 self.warn(
                     f"The protocol of {credentials.service} is {protocol}, so Envoy's callers speak HTTP/2 and will"

@@ -55,9 +55,9 @@ class NativeService:
         self._address = address or host
         self.inbound.start()
 
-    def registered(self, app: Application) -> Application:
+    def registered(self, app: Application, *, is_lifespan_optional: bool) -> Application:
         """Return an application that registers and drains the instance, as L{RegisteredApp} does."""
-        return _NativeApp(app, self)
+        return _NativeApp(app, self, is_lifespan_optional=is_lifespan_optional)
 
     def is_ready(self) -> bool:
         """Return whether callers can be admitted."""
@@ -90,14 +90,16 @@ class NativeService:
 
 
 class _NativeApp(RegisteredApp):
-    def __init__(self, app: Application, native: NativeService) -> None:
+    def __init__(self, app: Application, native: NativeService, *, is_lifespan_optional: bool) -> None:
         self._set_up(app, native.client, native.instance.registration, DRAIN, owns_client=True)
         self._native = native
+        self._is_lifespan_optional = is_lifespan_optional
 
     def _is_ready(self) -> bool:
         return self._native.is_ready()
 
     async def _run_lifespan(self, scope: Message, receive: Receive, send: Send) -> None:
+        self._native.listener.prepare(asyncio.get_running_loop())
         warning = asyncio.get_running_loop().create_task(self._native.warn_of_loopback())
         try:
             await super()._run_lifespan(scope, receive, send)

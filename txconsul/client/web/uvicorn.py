@@ -127,6 +127,7 @@ class _MeshConfig(uvicorn.Config):
         # Only workers need these, and not the process that watches over them.
         from txconsul.client.web.guarded_app import GuardedApp, with_caller
         from txconsul.client.web.native_app import NativeService
+        from txconsul.client.web.wsgi_bodies import with_terminated_input
 
         asks_for_http2 = getattr(self, "http2", False)
         speaks_http2 = hasattr(self, "http2") and self.http in ("auto", "zttp") and find_spec("zttp") is not None
@@ -143,9 +144,9 @@ class _MeshConfig(uvicorn.Config):
         if self.interface == "wsgi":
             adapter = _wsgi_adapter(self.loaded_app)
             adapter.app = with_caller(adapter.app)
-        self.loaded_app = native.registered(
-            GuardedApp(self.loaded_app, self.listener, self.root_path, has_lifespan=has_lifespan)
-        )
+            self.loaded_app = with_terminated_input(self.loaded_app, adapter)
+        guarded = GuardedApp(self.loaded_app, self.listener, self.root_path, has_lifespan=has_lifespan)
+        self.loaded_app = native.registered(guarded, is_lifespan_optional=self.lifespan == "auto")
         self.http_protocol_class = _verifying(self.http_protocol_class)
 
 

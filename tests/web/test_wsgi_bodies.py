@@ -1,0 +1,38 @@
+"""What a WSGI application under uvicorn reads of a body of unknown length."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import AsyncMock
+
+from twisted.trial.unittest import SynchronousTestCase
+from uvicorn.middleware.wsgi import WSGIMiddleware
+
+from txconsul.client.web.wsgi_bodies import with_terminated_input
+
+SCOPE = {"type": "http", "method": "POST", "path": "/", "query_string": b"", "http_version": "1.1", "headers": []}
+
+
+class BodyTests(SynchronousTestCase):
+    def bodies_read(self, last_message):
+        bodies = []
+
+        def app(environ, start_response):
+            bodies.append(environ["wsgi.input"].read() if environ.get("wsgi.input_terminated") else b"")
+            start_response("200 OK", [])
+            return []
+
+        adapter = WSGIMiddleware(app)
+        self.addCleanup(adapter.executor.shutdown)
+        self.flushWarnings()  # uvicorn prefers a2wsgi
+        receive = AsyncMock(side_effect=[{"type": "http.request", "body": b"one,", "more_body": True}, last_message])
+        asyncio.run(with_terminated_input(adapter, adapter)({**SCOPE}, receive, AsyncMock()))
+        return bodies
+
+    def test_complete(self):
+        """The application may read to the end."""
+        self.assertEqual(self.bodies_read({"type": "http.request", "body": b"two"}), [b"one,two"])
+
+    def test_interrupted(self):
+        """The application does not get the beginning of a body as if it were all."""
+        self.assertEqual(self.bodies_read({"type": "http.disconnect"}), [])
