@@ -144,12 +144,11 @@ class Registration(Block[Mode]):
         self._renewing = self._registering = self._workers = None
         if renewing is not None:
             renewing.cancel()
-        elif registering is None or registering.error is not None:
+        if registering is None or (renewing is None and registering.error is not None):
             if workers is not None:
                 workers.leave()
                 workers.close()
             return  # nothing was registered
-        assert registering is not None
         self._deregistering = self._connection.runtime.spawn(self._deregister(registering, workers))
         if await self._deregistering and renewing is not None:
             await self._connection.sleep(self._drain)

@@ -66,6 +66,11 @@ class Requirements:
         """Whether the service has C{RateLimits}, which only Envoy applies."""
         return bool(self._own.get("RateLimits"))
 
+    @property
+    def has_expose(self) -> bool:
+        """Whether an entry's C{Expose} names paths or checks, which only Envoy serves."""
+        return any(any((entry.get("Expose") or {}).values()) for entry in (self._common, self._own))
+
     def restrictions(self) -> dict[str, object]:
         """The settings in these two entries that restrict the listener for the mesh, in the form of C{Config}."""
         common = settings(self._common.get("Config"))

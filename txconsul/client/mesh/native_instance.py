@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from txconsul.client.connection import Connection
@@ -28,6 +28,7 @@ class NativeInstance(Part[Asynchronous]):
         meta: Mapping[str, str] | None = None,
         drain: float = DRAIN,
         ttl: float = TTL,
+        make_registration: Callable[..., Registration[Asynchronous]] = Registration,
     ) -> None:
         """
         Prepare the registration of a server that listens at a host and a port.
@@ -47,7 +48,7 @@ class NativeInstance(Part[Asynchronous]):
             "Tags": tags,
             "Meta": dict(meta or {}),
         }
-        self.registration: Registration[Asynchronous] = Registration(connection, definition, drain, ttl)
+        self.registration = make_registration(connection, definition, drain, ttl)
 
     async def hold(self) -> None:
         """Keep the instance registered until this is cancelled."""

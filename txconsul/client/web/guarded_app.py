@@ -57,11 +57,11 @@ class GuardedApp:
             peer, request, protocol = await self._admit(connection, scope)
         except RedirectedPath as redirect:
             location = redirect.args[0] + (b"?" + scope["query_string"] if scope["query_string"] else b"")
-            return await _respond(scope, send, 307, (b"location", location))
+            return await respond(scope, send, 307, (b"location", location))
         except TxconsulError as error:
             self._listener.warn(str(error))
             status = 400 if isinstance(error, BadRequest) else 503 if isinstance(error, Unavailable) else 403
-            return await _respond(scope, send, status)
+            return await respond(scope, send, status)
         scope["raw_path"] = self._root_path.encode() + request.path
         scope["path"] = self._root_path + unquote(request.path.decode())
         scope["headers"] = [*request.headers]
@@ -152,11 +152,12 @@ def _without_underscores(headers: list[tuple[bytes, bytes]], action: str) -> lis
     return kept
 
 
-async def _respond(scope: Message, send: Send, status: int, *headers: tuple[bytes, bytes]) -> None:
+async def respond(scope: Message, send: Send, status: int, *headers: tuple[bytes, bytes], text: bytes = b"") -> None:
+    """Respond to a request that the application does not get."""
     if scope["type"] == "websocket":
         await send({"type": "websocket.close"})  # before the handshake is accepted, the server responds with 403
         return
-    body = _TEXTS.get(status, b"")
+    body = text or _TEXTS.get(status, b"")
     content = [(b"content-type", b"text/plain"), (b"content-length", b"%d" % len(body))]
     await send({"type": "http.response.start", "status": status, "headers": [*content, *headers]})
     await send({"type": "http.response.body", "body": body})

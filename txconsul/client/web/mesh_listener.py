@@ -130,6 +130,8 @@ class MeshListener(ssl.SSLContext):
                 )
             if credentials.requirements.has_rate_limits:
                 self.warn(f"The RateLimits of {credentials.service} have no effect without Envoy")
+            if credentials.requirements.has_expose:
+                self.warn("Expose in a config entry has no effect without Envoy: use -expose-port, -expose and -check")
         return self._present[1]
 
     def accept(self, connection: MeshConnection, transport: asyncio.Transport, open_connections: int) -> None:

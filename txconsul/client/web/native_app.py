@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from ipaddress import ip_address
+from typing import Any
 
 from txconsul.client import Client, ClientError
 from txconsul.client.mesh.credentials import MeshIdentity, UnusableCertificate
 from txconsul.client.mesh.inbound import InboundState
 from txconsul.client.mesh.native_instance import NativeInstance
 from txconsul.client.web.asgi import DRAIN, TTL, Application, Message, Receive, RegisteredApp, Send
+from txconsul.client.web.checked_registration import CheckedRegistration
 from txconsul.client.web.mesh_listener import MeshListener
 from txconsul.codec.apipath import api_path
 from txconsul.errors import Unavailable
@@ -38,17 +40,18 @@ class NativeService:
         *,
         service: str,
         address: str,
-        id: str,
-        tags: Sequence[str],
-        meta: Mapping[str, str],
+        expose_port: int,
+        check: str,
         speaks_http2: bool,
         offers_http2: bool,
+        **fields: Any,
     ) -> None:
         """Make the parts for a server at a host and a port. See L{NativeInstance} and L{MeshListener} for the rest."""
         self.client = Client(idle_max=0)
         connection = self.client._connection
+        checked = partial(CheckedRegistration, expose_port, check)
         self.instance = NativeInstance(
-            connection, service, host, port, id=id, address=address, tags=tags, meta=meta, drain=0, ttl=TTL
+            connection, service, host, port, address=address, drain=0, ttl=TTL, make_registration=checked, **fields
         )
         self.inbound = InboundState(connection, MeshIdentity(service))
         self.listener = MeshListener(self.inbound, speaks_http2=speaks_http2, offers_http2=offers_http2)

@@ -1,8 +1,8 @@
 """
 Runs an application under uvicorn as a service of the mesh, without a proxy.
 
-Only this module uses names of uvicorn that its manual does not promise. It checks them at the start, so that a release
-which changes them serves nothing, instead of serving without the checks.
+Only this module and C{exposed_server} use names of uvicorn that its manual does not promise. They are checked at the
+start, so that a release which changes them serves nothing, instead of serving without the checks.
 """
 
 from __future__ import annotations
@@ -20,12 +20,14 @@ from typing import Any
 try:
     import uvicorn
     from uvicorn.config import HTTP_PROTOCOLS, WS_PROTOCOLS
+    from uvicorn.importer import import_from_string
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("this needs uvicorn: pip install 'uvicorn>=0.47'", name="uvicorn") from error
 
+from txconsul.client.web.exposure import CannotExpose, Exposure, open_exposure
 from txconsul.errors import TxconsulError
 
-__all__ = ["UnsafeServer", "run"]
+__all__ = ["CannotExpose", "UnsafeServer", "run"]
 
 #: The options that would bypass the checks, or leave the instance without an address, unless they have their defaults.
 _REFUSED = (
@@ -49,6 +51,9 @@ def run(
     id: str = "",
     tags: Sequence[str] = (),
     meta: Mapping[str, str] | None = None,
+    expose_port: int = 0,
+    expose: Sequence[str] = (),
+    check: str = "",
     **options: Any,
 ) -> None:
     """
@@ -58,8 +63,11 @@ def run(
 
     @param address: at which callers reach it; by default C{host}, or that of the node if it listens on all.
     @param id: by default the name, the address if there is one, and the port.
+    @param expose_port: a port at C{host} for plain HTTP, where anybody may GET the paths in C{expose}.
+    @param check: a path that is exposed too, and that the agent requests as a health check.
     @param options: for C{uvicorn.run}. C{proxy_headers} is off unless it is given.
     @raise UnsafeServer: an option would bypass the checks, or uvicorn's release does not fit.
+    @raise CannotExpose: the exposed port is missing or in use, or a path is invalid.
     """
     if not service:
         raise ValueError("service must be the name of a service")
@@ -67,7 +75,11 @@ def run(
     _require("Config" in _main.run.__code__.co_names, "Config in its function run")
     _check_options(options)
     instance = {"service": service, "address": address, "id": id, "tags": [*tags], "meta": dict(meta or {})}
-    with _replaced("Config", partial(_MeshConfig, instance)):
+    host, port = (options.get(name, _CONFIG_PARAMETERS[name].default) for name in ("host", "port"))
+    with (
+        open_exposure(host, expose_port, [*expose, check] if check else [*expose], mesh_port=port) as exposure,
+        _replaced("Config", partial(_MeshConfig, {**instance, "expose_port": expose_port, "check": check}, exposure)),
+    ):
         uvicorn.run(app, **{"proxy_headers": False, **options, "ssl_context_factory": _listener_of})
 
 
@@ -118,13 +130,14 @@ def _listener_of(config: Any, default_factory: object) -> Any:
 class _MeshConfig(uvicorn.Config):
     """uvicorn sends this to each worker, which then loads it."""
 
-    def __init__(self, instance: Mapping[str, Any], *args: Any, **options: Any) -> None:
+    def __init__(self, instance: Mapping[str, Any], exposure: Exposure | None, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._instance = instance
+        self._instance, self._exposure = instance, exposure
 
     def load(self) -> None:
         """Load the application, and put the checks of the mesh before it."""
         # Only workers need these, and not the process that watches over them.
+        from txconsul.client.web.exposed_server import ExposedServer
         from txconsul.client.web.guarded_app import GuardedApp, with_caller
         from txconsul.client.web.native_app import NativeService
         from txconsul.client.web.wsgi_bodies import with_terminated_input
@@ -141,6 +154,7 @@ class _MeshConfig(uvicorn.Config):
         self.lifespan = self.lifespan if has_lifespan else "on"  # the registration needs its events
         super().load()
         _check_protocols(self.http_protocol_class, self.ws_protocol_class)
+        exposed = self._exposure and ExposedServer(self._app_without_caller(), self._exposure, self)
         if self.interface == "wsgi":
             adapter = _wsgi_adapter(self.loaded_app)
             adapter.app = with_caller(adapter.app)
@@ -148,6 +162,16 @@ class _MeshConfig(uvicorn.Config):
         guarded = GuardedApp(self.loaded_app, self.listener, self.root_path, has_lifespan=has_lifespan)
         self.loaded_app = native.registered(guarded, is_lifespan_optional=self.lifespan == "auto")
         self.http_protocol_class = _verifying(self.http_protocol_class)
+        if exposed:
+            _check_protocols(import_from_string(HTTP_PROTOCOLS["h11"]), None)
+            self.loaded_app = exposed.during_lifespan(self.loaded_app)
+
+    def _app_without_caller(self) -> Any:
+        """Return the application for the exposed port. It trusts no proxy's headers, and has its own WSGI threads."""
+        if self.interface == "wsgi":
+            adapter = _wsgi_adapter(self.loaded_app)
+            return type(adapter)(adapter.app)
+        return self.loaded_app.app if self.proxy_headers else self.loaded_app
 
 
 def _check_protocols(http: Any, websockets: Any) -> None:

@@ -6,7 +6,7 @@ import os
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS
-from txconsul.language.go.flags import LIST, STRING, Flag
+from txconsul.language.go.flags import INT, LIST, STRING, Flag
 
 #: The variable for each flag. Workers read these, and so do the application's own clients.
 _VARIABLES = {
@@ -29,6 +29,9 @@ _VARIABLES = {
     Flag("id", STRING, "ID of the instance. Default: the name, the address if there is one, and the port."),
     Flag("tag", LIST, "A tag of the instance. May be repeated."),
     Flag("meta", LIST, "Metadata of the instance, as KEY=VALUE. May be repeated."),
+    Flag("expose-port", INT, "A `port` at --host for plain HTTP from outside the mesh. -expose and -check need it."),
+    Flag("expose", LIST, "A `path` that anybody may GET at that port, such as /metrics. May be repeated."),
+    Flag("check", STRING, "A `path` that is exposed too, and that the agent requests as a health check."),
     *CLIENT_FLAGS,
 )
 def run(call: Call) -> int:
@@ -52,16 +55,17 @@ def run(call: Call) -> int:
         raise Failed("Name the application after --, as in: txconsul connect uvicorn -service web -- main:app")
     call.client()  # reports a wrong address of the agent before the server starts
     try:
-        from txconsul.client.web.uvicorn import UnsafeServer, run_command_line
+        from txconsul.client.web.uvicorn import CannotExpose, UnsafeServer, run_command_line
     except ModuleNotFoundError as error:
         raise Failed(str(error)) from None
     if call.flags["token"]:  # a flag counts before the environment
         os.environ.pop(_VARIABLES["token-file"], None)
     os.environ.update({variable: call.flags[flag] for flag, variable in _VARIABLES.items() if call.flags[flag]})
     instance = {"address": call.flags["address"], "id": call.flags["id"], "tags": call.flags["tag"] or ()}
+    instance.update(expose_port=call.flags["expose-port"], expose=call.flags["expose"] or (), check=call.flags["check"])
     try:
         run_command_line(call.rest, service=service, meta={name: value for name, _, value in pairs}, **instance)
-    except UnsafeServer as error:
+    except (UnsafeServer, CannotExpose) as error:
         raise Failed(str(error)) from None
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else int(end.code is not None)
