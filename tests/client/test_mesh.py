@@ -97,6 +97,19 @@ class EndpointTests(ProgramsTestCase):
             self.assertWorks()
         self.assertEqual(b"".join(protocol.heard for made in wrong for protocol in made), b"")
 
+    def test_terminatingGateway(self):
+        """The error names a terminating gateway, but only for a linked service without an instance in the mesh."""
+        self.write("terminating-gateway", "out", Services=[{"Name": "db"}])
+        gateway = {"Kind": "terminating-gateway", "Service": "out", "Port": 8444}
+        self.ask("PUT", "catalog/register", {"Node": "other", "Address": "10.9.0.1", "Service": gateway})
+        ways = {}, {"consistency": "stale"}, {"routing": True}
+        for more in ways:
+            self.assertNoConnection("db is behind a terminating gateway", self.endpoint(**more))
+            self.assertNoConnection("has no healthy instance", self.endpoint("cache", **more))
+        self.serve()
+        for more in ways:
+            self.assertWorks(self.endpoint(**more))
+
     def test_wrongTrustDomain(self):
         """Each side refuses a certificate with the right name and root that is not of its own trust domain."""
         port, made = self.serve()

@@ -35,6 +35,7 @@ from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest
 from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
 from txconsul.records.mesh.subscriptions import InstanceRow, MeshSubscription, missing_read_permission
 from txconsul.records.query import NOWHERE, Context, QueryOptions, QuerySource
+from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.steps import Steps
 
 #: The longest blocking query, in seconds.
@@ -138,7 +139,13 @@ class SubscriptionReader:
             reachable = map(with_wan_address, instances) if uses_wan else instances
             return [row for instance in reachable if (row := _row(instance, wanted.tag.lower())) is not None]
 
-        return lambda instances: _encode_list(instances, rows)
+        def encode(instances: Sequence[CheckServiceNode]) -> Steps[bytes]:
+            text = yield from _encode_list(instances, rows)
+            if text == b"[]" and any(one.service and one.service.kind == TERMINATING for one in instances or ()):
+                return json.encode(kinds.ONLY_GATEWAY)
+            return text
+
+        return encode
 
     async def _default_policy(self, service: str, min_index: int) -> SubscribedValue:
         """Return whether callers without an intention are allowed. That changes only with the token's permissions."""

@@ -17,7 +17,7 @@ from txconsul.client.mesh.dialing import dial_instance
 from txconsul.client.mesh.instances import InstanceGroup
 from txconsul.client.mesh.polling import read_instances
 from txconsul.client.mesh.subscriber import PlaneView, Subscriber
-from txconsul.client.mesh.upstream import Destination, MeshUpstream
+from txconsul.client.mesh.upstream import Destination, MeshUpstream, behind_gateway
 from txconsul.client.reads import Consistency, ReadOptions
 from txconsul.client.services import Instance
 from txconsul.net.interfaces import IReactor
@@ -78,10 +78,15 @@ class MeshClientEndpoint(ServiceEndpoint):
 
     async def _read_destination(self, targets: list[MeshSubscription]) -> Destination:
         """In the client's runtime: read the first target that has a healthy instance."""
+        errors = []
         for target in targets:
             group = InstanceGroup(await read_instances(self._subscriber.connection, target, self._options))
             if self._upstream.can_use(group):
                 return Destination(target.name, group)
+            if group.has_gateway:
+                errors.append(behind_gateway(target.name))
+        if errors:
+            raise errors[0]
         return Destination(self._service, InstanceGroup(()))
 
     async def _dial_as(self, credentials: MeshCredentials, instance: Instance, factory: IProtocolFactory) -> IProtocol:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from bisect import bisect
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import accumulate
 from random import Random
 from typing import Any
 
 from txconsul.client.services import Instance
-from txconsul.records.mesh.subscriptions import InstanceRow
+from txconsul.records.mesh.subscriptions import ONLY_GATEWAY, InstanceRow
 
 
 class InstanceGroup:
@@ -18,6 +18,7 @@ class InstanceGroup:
 
     def __init__(self, rows: Sequence[InstanceRow]) -> None:
         self.rows = rows
+        self.has_gateway = rows == ONLY_GATEWAY
 
     @cached_property
     def _weight_sums(self) -> list[int]:
@@ -45,7 +46,7 @@ class InstanceGroup:
         yield from (Instance(*row[:-1]) for row in others)
 
 
-def rows_in(health: Iterable[Mapping[str, Any]] | None, tag: str = "") -> list[InstanceRow]:
+def rows_in(health: Sequence[Mapping[str, Any]] | None, tag: str = "") -> list[InstanceRow]:
     """Convert a response of the health API. A sidecar gets the name of its service. Gateways are left out."""
     rows = []
     for entry in health or ():
@@ -58,4 +59,5 @@ def rows_in(health: Iterable[Mapping[str, Any]] | None, tag: str = "") -> list[I
             address, port = service["Address"] or node["Address"], service.get("Port", 0)
             weight = (service.get("Weights") or {}).get("Warning" if "warning" in statuses else "Passing", 1)
             rows.append((name, service["ID"], address, port, node["Node"], node["Datacenter"], weight))
-    return rows
+    has_gateway = any(entry["Service"].get("Kind") == "terminating-gateway" for entry in health or ())
+    return ONLY_GATEWAY if has_gateway and not rows else rows

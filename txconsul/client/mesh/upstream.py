@@ -30,6 +30,11 @@ class Destination(NamedTuple):
     group: InstanceGroup
 
 
+def behind_gateway(service: str) -> Unavailable:
+    """Return the error for a service that has no healthy instance in the mesh, but a terminating gateway."""
+    return Unavailable(f"{service} is behind a terminating gateway, so its callers need an Envoy sidecar")
+
+
 class MeshUpstream:
     """
     One service that a program calls.
@@ -93,7 +98,7 @@ class MeshUpstream:
 
     def destination(self, view: PlaneView, targets: list[MeshSubscription]) -> Destination:
         """Return the first of some targets that has a healthy instance. See L{PlaneView.values}."""
-        errors = []
+        errors: list[Unavailable] = []
         for target in targets:
             try:
                 group: InstanceGroup = view.values(target)[0]
@@ -104,6 +109,8 @@ class MeshUpstream:
             else:
                 if self.can_use(group):
                     return Destination(target.name, group)
+                if group.has_gateway:
+                    errors.append(behind_gateway(target.name))
         if errors:
             raise errors[0]
         return Destination(self.service, InstanceGroup(()))

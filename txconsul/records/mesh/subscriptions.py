@@ -6,7 +6,7 @@ docs/internals/client.md describes the stream.
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 from txconsul.records.base import OMIT_JSON, Record
 
@@ -24,6 +24,8 @@ HEARTBEAT_SECONDS = 10.0
 
 #: An instance in an update: service, ID, address, port, node, datacenter and weight.
 InstanceRow = tuple[str, str, str, int, str, str, int]
+#: Stands for the empty list of instances if the service has a terminating gateway. To 0.7.0, it is just as empty.
+ONLY_GATEWAY: Any = {}
 
 
 class MeshSubscription(Record, frozen=True):
