@@ -13,26 +13,37 @@ from txconsul.system.private_files import private_file
 from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 _CURVES = {"P-256": "prime256v1", "P-384": "secp384r1", "P-521": "secp521r1"}
+_REPLACED = "a library such as truststore has replaced ssl.SSLContext, and may trust other authorities"
 
 
 class MeshDestination(NamedTuple):
-    """Requests with equal values may share connections. The credentials are another object after each change."""
+    """
+    Requests with equal values may share connections. The credentials are another object after each change.
+
+    @ivar context_class: the present C{ssl.SSLContext}. gevent and eventlet may replace it at any time.
+    """
 
     credentials: MeshCredentials
     service: str
     datacenter: str
+    context_class: type[ssl.SSLContext]
 
     def context(self) -> ssl.SSLContext:
         """
         Return a context whose handshakes fail unless the other side is this service.
 
-        @raise Unavailable: it cannot keep the limits of the C{mesh} entry, or would not check the identity.
+        It has no roots itself, and leaves its connections to a L{_Verifier}. So a library that bypasses the verifier
+        completes no handshake, and one that changes the context does not change whom the verifier trusts.
+
+        @raise Unavailable: it cannot load the credentials, or keep the limits of the C{mesh} entry.
         """
-        context = _Context(ssl.PROTOCOL_TLS_CLIENT)
-        context.destination, context.check_hostname = self, False
-        if not isinstance(context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO()), _Object):
-            raise Unavailable("a library such as truststore has replaced ssl.SSLContext, so identities are not checked")
-        _load(self.credentials, OUTBOUND, context)
+        try:
+            verifier = _Verifier(self)
+        except OSError as error:
+            raise Unavailable(f"cannot set up TLS for the mesh: {error}") from None
+        context = self.context_class(ssl.PROTOCOL_TLS_CLIENT)
+        for method in "wrap_socket", "wrap_bio", "set_alpn_protocols":
+            setattr(context, method, getattr(verifier, method))
         return context
 
 
@@ -44,7 +55,7 @@ def server_context(credentials: MeshCredentials, protocols: list[str]) -> ssl.SS
     @raise Unavailable: it cannot keep the limits of the C{mesh} entry, or would trust other authorities.
     """
     if ssl.SSLContext.__module__ != "ssl":
-        raise Unavailable("a library such as truststore has replaced ssl.SSLContext, and may trust other authorities")
+        raise Unavailable(_REPLACED)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.verify_mode, context.num_tickets = ssl.CERT_REQUIRED, 0
     context.options |= ssl.OP_NO_TICKET
@@ -76,28 +87,59 @@ def _apply(limits: TLSLimits, context: ssl.SSLContext) -> None:
         raise Unavailable(f"Python's module ssl has none of the curves {', '.join(limits.curves)}")
 
 
-def _verify(connection: Any) -> None:
-    credentials, service, datacenter = connection.context.destination
-    uris = [value for kind, value in connection.getpeercert().get("subjectAltName", ()) if kind == "URI"]
-    try:
-        credentials.verify(uris, service, datacenter)
-    except TxconsulError as error:
-        raise ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, str(error)) from None
+class _Verifier:
+    """Makes the TLS connections to one destination, with a context that no HTTP library gets."""
+
+    def __init__(self, destination: MeshDestination) -> None:
+        self._destination = destination
+        self._context = destination.context_class(ssl.PROTOCOL_TLS_CLIENT)
+        self._context.check_hostname = False
+        _load(destination.credentials, OUTBOUND, self._context)
+        self.set_alpn_protocols = self._context.set_alpn_protocols
+
+    def wrap_socket(self, *args: Any, **kwargs: Any) -> Any:
+        """Return a socket only after it is verified, and mark it with C{is_verified_for_mesh}."""
+        connection: Any = self._context.wrap_socket(*args, **kwargs)
+        try:
+            self.verify(connection)
+        except BaseException:
+            connection.close()
+            raise
+        connection.is_verified_for_mesh = True
+        return connection
+
+    def wrap_bio(self, *args: Any, **kwargs: Any) -> _VerifiedObject:
+        return _VerifiedObject(self._context.wrap_bio(*args, **kwargs), self)
+
+    def verify(self, connection: Any) -> None:
+        """Complete the handshake. @raise ssl.SSLError: the other side has not proved to be the destination."""
+        credentials, service, datacenter, _ = self._destination
+        try:
+            if connection.context is not self._context:
+                raise Unavailable(_REPLACED)
+            connection.do_handshake()
+            uris = [value for kind, value in connection.getpeercert().get("subjectAltName", ()) if kind == "URI"]
+            credentials.verify(uris, service, datacenter)
+        except TxconsulError as error:
+            raise ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, str(error)) from None
 
 
-class _Socket(ssl.SSLSocket):
-    def do_handshake(self, *args: Any, **kwargs: Any) -> None:
-        super().do_handshake(*args, **kwargs)
-        _verify(self)
+class _VerifiedObject:
+    """Wraps an C{ssl.SSLObject}, and writes nothing before it is verified."""
 
+    def __init__(self, connection: ssl.SSLObject, verifier: _Verifier) -> None:
+        self._connection = connection
+        self._verifier = verifier
+        self._is_verified = False
 
-class _Object(ssl.SSLObject):
     def do_handshake(self) -> None:
-        super().do_handshake()
-        _verify(self)
+        self._verifier.verify(self._connection)
+        self._is_verified = True
 
+    def write(self, data: bytes) -> int:
+        if not self._is_verified:
+            self.do_handshake()
+        return self._connection.write(data)
 
-class _Context(ssl.SSLContext):
-    sslsocket_class = _Socket
-    sslobject_class = _Object
-    destination: MeshDestination
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._connection, name)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, MutableMapping
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from txconsul.client import Client, Instance
 from txconsul.client.web.instance_lists import Address, InstanceList, InstanceLists, InstanceQuery

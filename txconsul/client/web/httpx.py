@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
@@ -16,7 +17,7 @@ from txconsul.client import Client
 from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder
 from txconsul.client.web.instance_lists import Address
 from txconsul.client.web.pools import VerifiedPools
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, Unavailable
 
 if TYPE_CHECKING:
     from txconsul.client.web.pools import PoolName
@@ -71,8 +72,13 @@ class _Transport(Generic[Pool]):
         pool_class = self._pool_class
 
         def make_pool(name: PoolName) -> Pool:
-            own = {} if isinstance(name, str) else {"verify": name.context(), "cert": None}
-            return pool_class(**{**options, **own})
+            if isinstance(name, str):
+                return pool_class(**options)
+            context = name.context()
+            pool = pool_class(**{**options, "verify": context, "cert": None})
+            if pool._pool._ssl_context is not context:
+                raise Unavailable("httpx is patched, and would not use the mesh's TLS context")
+            return pool
 
         self._pools: VerifiedPools[Pool] = VerifiedPools(make_pool, watches_max)
 
@@ -82,10 +88,12 @@ class _Transport(Generic[Pool]):
 
 
 @contextmanager
-def _raising(kind: type[httpx.ConnectError], request: httpx.Request) -> Iterator[None]:
+def _raising(
+    kind: type[httpx.NetworkError], request: httpx.Request | None = None, instead_of: type[Exception] = TxconsulError
+) -> Iterator[None]:
     try:
         yield
-    except TxconsulError as error:
+    except instead_of as error:
         raise kind(str(error), request=request) from None
 
 
@@ -184,7 +192,8 @@ class AsyncConsulTransport(_Transport[httpx.AsyncHTTPTransport], httpx.AsyncBase
             pool = self._pools.acquire(name)
         body = _AsyncBody(self._pools, name)
         try:
-            response = await pool.handle_async_request(request)
+            with _raising(httpx.ReadError, request, instead_of=ssl.SSLError):  # as the blocking pool does
+                response = await pool.handle_async_request(request)
         except BaseException:
             await body.aclose()
             raise
@@ -229,8 +238,10 @@ class _AsyncBody(httpx.AsyncByteStream):
         self._pools = pools
         self._name = name
 
-    def __aiter__(self) -> AsyncIterator[bytes]:
-        return aiter(self.stream)
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        with _raising(httpx.ReadError, instead_of=ssl.SSLError):
+            async for part in self.stream:
+                yield part
 
     async def aclose(self) -> None:
         name, self._name = self._name, ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import ssl
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -91,7 +92,8 @@ class _MeshList(InstanceList):
         upstream.warn_of_ignored_entries(view, "Give the transport or the adapter routing=True")
         with suppress(StopIteration):
             datacenter = next(chosen.group.in_order(weighted=False)).datacenter
-            self.destination, self._chosen = MeshDestination(credentials, chosen.service, datacenter), chosen
+            self.destination = MeshDestination(credentials, chosen.service, datacenter, ssl.SSLContext)
+            self._chosen = chosen
         self.update(())
 
     def finish(self, result: Callable[[], None]) -> None:

@@ -169,7 +169,9 @@ def _make_pool(name: PoolName, options: dict[str, Any]) -> HTTPAdapter:
         pool, tls = _MeshPool(**options), {"ssl_context": name.context(), "assert_hostname": False}
     if name:
         pool.poolmanager.connection_pool_kw.update(tls)
-        pool.poolmanager.pool_classes_by_scheme = {"https": _TLSConnections}
+        pool.poolmanager.pool_classes_by_scheme = {
+            "https": _TLSConnections if isinstance(name, str) else _MeshConnections
+        }
     return pool
 
 
@@ -202,3 +204,16 @@ class _TLSConnection(HTTPSConnection):
 
 class _TLSConnections(urllib3.HTTPSConnectionPool):
     ConnectionCls = _TLSConnection
+
+
+class _MeshConnection(_TLSConnection):
+    """Sends nothing on a socket that the mesh's context has not verified."""
+
+    def send(self, data: Any) -> None:
+        if not getattr(self.sock, "is_verified_for_mesh", False):
+            raise _NoHandshake("requests has not used the mesh's TLS context: it is patched, or older than 2.32.3")
+        super().send(data)
+
+
+class _MeshConnections(urllib3.HTTPSConnectionPool):
+    ConnectionCls = _MeshConnection
