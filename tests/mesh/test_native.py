@@ -51,7 +51,7 @@ class NativeTests(MeshTestCase):
         cluster.allow("shop", "web")
         cluster.service("web")
         self.assertEventually(upstream.send, b"web: hello")
-        self.assertIn('"method": "GET"', self.run_example(cluster, "treq"))
+        self.assertIn('"x-forwarded-proto": "http"', self.run_example(cluster, "treq"))
 
     def test_envoy(self):
         """Envoy calls a native server until it is denied, and a native client calls Envoy."""
