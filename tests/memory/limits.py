@@ -14,7 +14,7 @@ from txconsul.connect import agents_authority, known_datacenters
 from txconsul.metrics.instruments import LABELS_MAX
 from txconsul.net import throttled_log
 from txconsul.records import filter
-from txconsul.serf import dedup_buffer
+from txconsul.serf import dedup_buffer, rejoining
 from txconsul.sized_cache import ENTRY_BYTES
 from txconsul.state import store
 from txconsul.state.catalog import check_history
@@ -27,6 +27,7 @@ _HISTORIES = {
     "LeafCertificates._skipped": leaf_certificates.CACHED_MAX,
     "LoadHistory.points": load.POINTS,
     "MemberHistory._lost": member_history.SERVERS_MAX,
+    "OwnFederation._seen": rejoining.SEEN_NAMES_MAX,
     "RecentChanges._ids": recent_changes.CHANGES_MAX,
     "TimelineRecorder._leaders": recorder.RARE_MAX,
     "TimelineRecorder._restores": recorder.RARE_MAX,

@@ -7,6 +7,7 @@ which is the ID of their cluster. This is a pure core, and nothing of it is stor
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -22,6 +23,8 @@ FOLLOW_SECONDS = 60.0
 FOLLOW_REBUILT_SECONDS = 1.0
 #: After so many seconds without a response of the other cluster, the wait begins anew: the network may have failed.
 SILENCE_SECONDS = 10.0
+#: The most names of datacenters that a server remembers. The oldest goes first.
+SEEN_NAMES_MAX = 1024
 
 _NO_SERVER = "the address leads to an unknown agent that has no server"
 
@@ -91,11 +94,13 @@ class OwnFederation(RejoinRule):
     def __init__(self, datacenter: str, configured: Iterable[str]) -> None:
         """Begin with the server's own datacenter, and those that its configuration names."""
         self._datacenter = datacenter
-        self._names = {*configured}
+        self._configured = {*configured}
+        self._seen: deque[str] = deque(maxlen=SEEN_NAMES_MAX)
 
     def member_changed(self, member: Member, now: float) -> None:
         """Remember the member's datacenter, also for the time after gossip has forgotten its servers."""
-        self._names.add(member.tags.get("dc", ""))
+        if (name := member.tags.get("dc", "")) not in self._seen:
+            self._seen.append(name)
 
     def looks_first(self, members: MemberStates) -> bool:
         return True
@@ -103,7 +108,8 @@ class OwnFederation(RejoinRule):
     def refusal(self, members: MemberStates, pool: LookedAtPool, now: float) -> str:
         # Unrelated clusters often share a name such as dc1. So the server's own name proves nothing, nor do those of
         # the datacenters with which the responding server is federated. Behind NAT, it is unknown which one responds.
-        names = {*self._names, *(name.rpartition(".")[2] for name in pool.stored)} - {self._datacenter, ""}
+        stored = [name.rpartition(".")[2] for name in pool.stored]
+        names = {*self._configured, *self._seen, *stored} - {self._datacenter, ""}
         responding = [one for one in pool.servers if one.address == pool.address] or pool.servers
         if any(one.tags.get("dc") in names for one in responding) or _has_known_server(members, pool):
             return super().refusal(members, pool, now)
