@@ -22,6 +22,7 @@ It can use these parts:
     written is removed after the test.
   - C{self.secondary} and C{self.peer}: the same for a second datacenter, and for a cluster to C{peer_with}.
   - C{self.new_cluster(...)}: agents with other settings, or for a test that stops them or changes the authority.
+  - C{self.shared_setup(...)}: a cluster whose Envoys and programs go on, for tests that need many and change none.
   - L{Cluster} starts services, gateways and Envoys, and writes entries, intentions and tokens. Its L{Agent} has C{call}
     for the HTTP API, C{command} for commands, and C{log}.
   - L{Application} serves TCP, HTTP, HTTP/2 and gRPC, and keeps its C{requests}. Set C{respond} for other responses.

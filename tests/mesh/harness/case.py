@@ -25,11 +25,20 @@ _REPORT_LINES, _REPORT_COLUMNS = 40, 1000
 _ROUTINE = re.compile(r"\]\[info\]\[\w+\] \S+ (?![cl]ds: )|^  |no configured limit")
 #: The clusters that the tests of this process share, by name.
 _shared: dict[str, Cluster] = {}
+#: The cluster and the result of each function of L{MeshTestCase.shared_setup}.
+_setups: dict[object, tuple[Cluster, Any]] = {}
 
 
 def _stop_shared() -> None:
     while _shared:
         _shared.popitem()[1].stop()
+
+
+def _stop_setups(in_use: list[Cluster]) -> None:
+    for set_up, (cluster, _) in [*_setups.items()]:
+        if cluster not in in_use:
+            del _setups[set_up]
+            cluster.stop()
 
 
 class MeshTestCase(SynchronousTestCase):
@@ -70,11 +79,28 @@ class MeshTestCase(SynchronousTestCase):
         if name not in _shared:
             _shared[name] = self.new_cluster(**arguments)
             atexit.register(_stop_shared)  # it runs before the removal of the directories
-        elif _shared[name] not in self._clusters:
-            self._clusters.append(_shared[name])
-            for agent in _shared[name].agents:
-                agent.clear_log()
+        self._use(_shared[name])
         return _shared[name]
+
+    def shared_setup(self, set_up: Callable[[Cluster], T], **arguments: Any) -> T:
+        """
+        Call a function with a new cluster, and return its result also to the following tests.
+
+        The cluster is not reset, and its programs go on, until a test has not asked for it.
+        """
+        if set_up in _setups:
+            self._use(_setups[set_up][0])
+        else:
+            cluster = self.new_cluster(**arguments)
+            _setups[set_up] = cluster, set_up(cluster)
+            atexit.register(_stop_setups, [])
+        return _setups[set_up][1]
+
+    def _use(self, cluster: Cluster) -> None:
+        if cluster not in self._clusters:
+            self._clusters.append(cluster)
+            for agent in cluster.agents:
+                agent.clear_log()
 
     def new_cluster(self, datacenter: str = "dc1", **arguments: Any) -> Cluster:
         """Start a L{Cluster} for this test alone."""
@@ -144,14 +170,17 @@ class MeshTestCase(SynchronousTestCase):
 
     def _clean_up(self) -> None:
         clusters = self._clusters
-        for cluster in clusters:
+        _stop_setups(in_use=clusters)
+        running_on = [cluster for cluster, _ in _setups.values()]
+        ending = [cluster for cluster in clusters if cluster not in running_on]
+        for cluster in ending:
             cluster.stop_programs()
         problems = [line for cluster in clusters for envoy in cluster.envoys for line in envoy.rejections()]
         agents = [agent for cluster in clusters for agent in cluster.agents]
         problems += [f"{agent.name} has logged a traceback" for agent in agents if "Traceback" in agent.log]
         logs = self._logs()
         shared = [cluster for cluster in clusters if cluster in _shared.values()]
-        for cluster in clusters:
+        for cluster in ending:
             if cluster not in shared:
                 cluster.stop()
         try:
