@@ -17,6 +17,8 @@ from txconsul.http.server import HALF_CLOSED_SECONDS_MAX
 
 #: Blocking queries that are open at once.
 WATCHES = 1000
+#: The proxies of a service whose health is read for the first time.
+SIDECARS = 30
 #: Samples that contact other agents or addresses.
 _LEFT_OUT = ("operator/keyring", "event/fire")
 #: Routes that Consul 1.21 lacks.
@@ -275,13 +277,38 @@ async def _proxies(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
 
 
 @asynccontextmanager
+async def _sidecars(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
+    """Read the sidecars of a new service. Each has a check and three upstreams. They stay in the catalog."""
+    upstreams = [{"DestinationName": f"svc{at}", "LocalBindPort": 9000 + at} for at in range(3)]
+
+    async def register(api: Client, number: int) -> None:
+        proxy = {"DestinationServiceName": f"svc-mesh{number}", "LocalServicePort": 80, "Upstreams": upstreams}
+        service = {"Kind": "connect-proxy", "Service": f"svc-mesh{number}-proxy", "Port": 21000, "Proxy": proxy}
+        operations = []
+        for at in range(number * SIDECARS, (number + 1) * SIDECARS):
+            node, id = at % cluster.nodes, f"sidecar{at}"
+            operations.append({"Service": {"Verb": "set", "Node": f"host{node}", "Service": {**service, "ID": id}}})
+            operations.append(set_check(node, id))
+        await api.request("PUT", "txn", operations)
+
+    async def read(api: Client, number: int) -> None:
+        if (await api.request("GET", f"health/connect/svc-mesh{number}?cached")).count(b'"Upstreams"') != SIDECARS:
+            raise RequestFailed(f"sidecars of svc-mesh{number} are missing")
+
+    await cluster.prepare(cluster.server, register, numbers)
+    await asyncio.sleep(0.3)  # until the work of the registrations has ended
+    async with _measured(cluster, read, numbers) as run:
+        yield run
+
+
+@asynccontextmanager
 async def _idle(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
     await asyncio.sleep(1)
     yield lambda: asyncio.sleep(len(numbers))
 
 
 def workloads() -> list[Workload]:
-    """All workloads. The writes of the samples are the last, because they make the lists longer."""
+    """All workloads. Those that make the lists longer are the last."""
     return [
         Workload("one idle second", _idle, 3),
         *_of_samples(reads=True),
@@ -316,4 +343,5 @@ def workloads() -> list[Workload]:
         _repeated("session, acquire, renew, release, destroy", _session_cycle),
         Workload("the first configuration of a proxy", _proxies, 24),
         *_of_samples(reads=False),
+        Workload(f"the first cached read of {SIDECARS} sidecars", _sidecars, 24),
     ]

@@ -97,5 +97,6 @@ class EncoderTests(SynchronousTestCase):
                 Datacenter=datacenter,
                 Token=token,
                 Digest=digest,
+                Packed=True,
             )
             self.assertEqual(events.encode_request(request, token, digest), expected)

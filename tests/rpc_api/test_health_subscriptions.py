@@ -33,7 +33,7 @@ from txconsul.records.catalog.services import (
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.rpc_api import service_versions, subscribe_events
 from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, HealthSubscriptions, Reset
-from txconsul.rpc_api.subscribe_events import MESSAGES, decode_request, encode_update, update_events
+from txconsul.rpc_api.subscribe_events import MESSAGES, decode_request, encode_update, update_event
 
 PATH = "/subscribe.StateChangeSubscription/Subscribe"
 
@@ -129,6 +129,15 @@ class SubscribingTests(SynchronousTestCase):
         self.assertEqual(self.news(number), [["-b", "a:81"]])
         self.store.change(8, instance("a", 81), instance("c"))
         self.assertEqual(self.news(number), [])
+
+    def test_notInProtobuf(self) -> None:
+        """A value that protobuf cannot represent ends only the subscriptions that need protobuf."""
+        self.subscribe()
+        self.subscribe(Digest=0, Packed=True)
+        self.store.change(6, instance("a", 2**31))
+        self.clock.advance(0)
+        (service,) = self.subscribing.services.values()
+        self.assertEqual([subscriber.digest for subscriber in service._subscribers], [0])
 
     @given(st.lists(st.dictionaries(st.integers(0, 11), st.integers(1, 2), max_size=3), max_size=8))
     def test_anyChanges(self, steps: list[dict[int, int]]) -> None:
@@ -317,7 +326,7 @@ class EventTests(SynchronousTestCase):
             ),
             checks=(HealthCheck(name="c", definition=definition),),
         )
-        shown = MessageToDict(MESSAGES["Event"].FromString(update_events(9, [encode_update(row).update])[0]))
+        shown = MessageToDict(MESSAGES["Event"].FromString(update_event(9, encode_update(row).update)))
         found = shown["ServiceHealth"]["CheckServiceNode"]
         self.assertEqual(found["Node"]["RaftIndex"], {"CreateIndex": "3", "ModifyIndex": "4"})
         self.assertEqual(found["Service"]["TaggedAddresses"], {"wan": {"Address": "1.2.3.4", "Port": 5}})

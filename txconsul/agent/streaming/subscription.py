@@ -443,7 +443,7 @@ class Subscription:
         changed = yield from instances.commit(last)
         self._on_growth(instances.size - size)
         self._highest_index = max(self._highest_index, instances.index)
-        is_amended = bool(changed) or (summary is not None and summary != instances.summary)
+        is_amended = changed or (summary and (not last.summary or last.summary.is_filtered != summary.is_filtered))
         for group in self._groups.values():
             if changed:
                 group.selection.note_changes(changed)
