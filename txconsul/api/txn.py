@@ -47,10 +47,9 @@ def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
                 f"Transaction contains too many operations on nodes, services and checks ({count} > {CATALOG_OPS_MAX})"
             )
         inputs = [read_operation(item) for item in items]
-        ops = [_convert_operation(api, item) for item in inputs]
+        return tuple([op for item in inputs if (op := _convert_operation(api, item)) is not None])
     except json.BadJSON as error:
         raise BadRequest(f"Failed to parse body: {error}") from None
-    return tuple([op for op in ops if op is not None])
 
 
 def _is_about_catalog(item: object) -> bool:
@@ -87,7 +86,7 @@ def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
 def _serve_txn(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     ops = _read_ops(api, request.body)
     dc = datacenter(api, call.target)
-    if any(writes(op) for op in ops):
+    if any(map(writes, ops)):
         return respond(api, call, txn.apply, TxnRequest(datacenter=dc, ops=ops), _render_write)
     options = options_of(api, call.target)
     check_cache_control(call)
