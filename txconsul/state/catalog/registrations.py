@@ -441,8 +441,7 @@ class CatalogWriter:
 
 def _affected_indexes(tables: Tables, service: NodeService) -> tuple[str, ...]:
     """The index table entries of responses that include an instance, its node and its checks."""
-    own = (service_index(service.service), *kind_indexes(service.kind))
-    return (*own, *[mesh_index(name) for name in tables.mesh_names(service)])
+    return (service_index(service.service), *kind_indexes(service.kind), *map(mesh_index, tables.mesh_names(service)))
 
 
 # ---- comparisons ----

@@ -72,10 +72,6 @@ class Gateways:
         by_name = self._tables.services_by_name
         return [key for name in self.names(kind, service) for key in by_name.keys(name)]
 
-    def services(self, gateway: str) -> Iterable[str]:
-        """The services of the terminating gateways with a name, by their names in lower case."""
-        return self.services_of_entry(self._tables.config_entries.rows.get((TERMINATING, gateway.lower())))
-
     def services_of_entry(self, entry: ConfigEntry | None) -> Iterable[str]:
         """
         The services, in lower case, that terminating gateways represent because of an entry: those of the gateway

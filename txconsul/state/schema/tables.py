@@ -458,11 +458,12 @@ class Tables:
         """
         name = mesh_name(service)
         own = (name.lower(),) if name else ()
-        if not self.gateways_by_service:
+        if not name and not service.kind and (TERMINATING, ANY) in self.gateways_by_service:
+            own = (service.service.lower(),)
+        gateway = self.config_entries.rows.get((TERMINATING, service.service.lower()))
+        if gateway is None:
             return own
-        is_external = not name and not service.kind and (TERMINATING, ANY) in self.gateways_by_service
-        names = {*own, *self.gateways.services(service.service), *([service.service.lower()] if is_external else [])}
-        return sorted(names)  # sorted, so that all servers do the same in the same order
+        return sorted({*own, *self.gateways.services_of_entry(gateway)})  # all servers must use the same order
 
     def can_reach(self, name: str) -> bool:
         """Whether a service, by its name in lower case, is reachable in the mesh."""
