@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import tempfile
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.agents import DNS_PORT, Process
@@ -15,6 +17,8 @@ PUT_SCRIPT = """local c = 0
 local body = string.rep("x", 64)
 request = function() c = c + 1; return wrk.format("PUT", "/v1/kv/bench/" .. (c % 1000), nil, body) end
 """
+#: wrk has no flag for the curve of TLS.
+_ONE_CURVE = {"OPENSSL_CONF": str(Path(__file__).with_name("one_curve.cnf"))}
 _MILLISECONDS = {"us": 0.001, "ms": 1.0, "s": 1000.0}
 
 
@@ -55,7 +59,7 @@ def cpu_seconds_since(processes: Sequence[Process], before: Sequence[float]) -> 
 def _run(processes: Sequence[Process], command: Sequence[str]) -> tuple[str, list[float]]:
     """Run a command. @return: its output, and the CPU time that each process used meanwhile."""
     before = [process.cpu_seconds() for process in processes]
-    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    output = subprocess.run(command, capture_output=True, text=True, check=True, env=os.environ | _ONE_CURVE).stdout
     return output, cpu_seconds_since(processes, before)
 
 

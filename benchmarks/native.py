@@ -10,7 +10,8 @@ the same without the agent. After the row for plain TCP, the figures are those b
 
 The second table has a FastAPI application with one worker: outside the mesh, under connect uvicorn, and behind an Envoy
 sidecar. An intention allows a prefix of paths. The client is http.client, with its own certificate in the mesh. Latency
-and CPU time are as above; memory is that of the application and its Envoy. All figures are totals.
+and CPU time are as above; memory is that of the application and its Envoy. All figures are totals. The client
+offers only the curve P-256.
 """
 
 from __future__ import annotations
@@ -136,6 +137,7 @@ def _caller_context(cluster: Any, directory: Path) -> Any:
     roots, leaf = (cluster.agent.call("GET", f"/v1/agent/connect/ca/{name}") for name in ("roots", "leaf/shop"))
     context = ssl.create_default_context(cadata="\n".join(root["RootCert"] for root in roots["Roots"]))
     context.check_hostname = False
+    context.set_ecdh_curve("prime256v1")  # or the curve, and so the cost, would depend on the host and the server
     (directory / "shop.pem").write_text(leaf["CertPEM"] + leaf["PrivateKeyPEM"])
     context.load_cert_chain(directory / "shop.pem")
     return context
