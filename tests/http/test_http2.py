@@ -12,6 +12,7 @@ from h2.connection import H2Connection
 from h2.settings import SettingCodes
 from hpack import Encoder
 from twisted.internet.defer import Deferred
+from twisted.logger import capturedLogs
 
 from tests.http.connected import Case, Transport
 from tests.http.http2_frames import frame
@@ -237,6 +238,33 @@ class ResponseTests(Case):
         self.assertEqual(([*client.resets], client.transport.aborted), ([number], False))
 
 
+class UnreadLogTests(Case):
+    """The log names a client whose response is aborted because it does not read."""
+
+    def logged_clients(self) -> list[str]:
+        with capturedLogs() as lines:
+            self.clock.advance(121)
+        return [line["client"] for line in lines if "does not read" in line["log_format"]]
+
+    def test_stream(self) -> None:
+        Client(self, window=0).ask("/")
+        self.assertEqual(self.logged_clients(), ["10.0.0.1:5"])
+
+    def test_connection(self) -> None:
+        client = Client(self)
+        client.server.pauseProducing()
+        client.exchange()
+        self.assertEqual(self.logged_clients(), ["10.0.0.1:5"])
+
+    def test_http1(self) -> None:
+        self.open()[0].pauseProducing()
+        self.assertEqual(self.logged_clients(), ["10.0.0.1:5"])
+
+    def test_notAfterWholeResponse(self) -> None:
+        Client(self).ask("/", ("content-length", "999999"), is_last=False)
+        self.assertEqual(self.logged_clients(), [])
+
+
 class LimitTests(Case):
     """What a client can make the server hold or do."""
 
@@ -297,6 +325,28 @@ class LimitTests(Case):
         self.assertFalse(client.transport.aborted)
         self.clock.advance(2)
         self.assertTrue(client.transport.aborted)
+
+    def test_lateFirstRequest(self) -> None:
+        client = Client(self)
+        self.clock.advance(3600)
+        self.assertEqual(client.response(client.ask("/a")), (200, b"/a"))
+
+    def test_idleBeforeFirstRequest(self) -> None:
+        limits = TimeLimits(read=math.inf, write=math.inf, idle=10, entrance=Metrics().entrances[entrances.HTTP])
+        self.factory = self.make_factory(limits=limits)
+        client = Client(self)
+        for seconds, going_away in ((9, None), (2, (0, 0))):
+            self.clock.advance(seconds)
+            client.exchange()
+            self.assertEqual(client.going_away, going_away)
+
+    def test_handshakeNeedsSettings(self) -> None:
+        server, transport = HTTP2Connection(self.factory, "10.0.0.1:5", "10.0.0.1"), Transport()
+        server.makeConnection(transport)
+        server.dataReceived(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        self.assertFalse(transport.aborted)
+        self.clock.advance(6)
+        self.assertTrue(transport.aborted)
 
     def test_timeLimits(self) -> None:
         limits = TimeLimits(read=math.inf, write=20, idle=10, entrance=Metrics().entrances[entrances.HTTP])

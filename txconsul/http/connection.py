@@ -35,7 +35,7 @@ from txconsul.http.request import BodyRefused, Request, RequestUnreadable
 from txconsul.http.response import HTTPResponse
 from txconsul.http.streaming import WHOLE_BODY_BYTES_MAX, WHOLE_STREAM_BODY_BYTES_MAX, Streaming, close
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.stream import reset_if_cut
+from txconsul.net.stream import limit_kernel_buffer, reset_if_cut
 
 if TYPE_CHECKING:
     from txconsul.http.server import HTTPFactory
@@ -70,6 +70,9 @@ _log = Logger()
 
 class SharedStream(Protocol):
     """A transport that shares its connection, and so its memory and its speed, with other requests."""
+
+    #: The response is sent, and only the rest of the request is missing.
+    is_lingering: bool
 
     def respond(self, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         """Call the application, and return its response when there is memory for it."""
@@ -148,6 +151,8 @@ class HTTPConnection:
         self.transport = transport  # type: ignore[assignment]
         self.factory.connected(self)
         self.transport.registerProducer(self, True)
+        if not self.is_stream:
+            limit_kernel_buffer(transport)
         if INegotiated.providedBy(transport):
             self._set_deadline(self.factory.handshaking)
 
@@ -416,6 +421,8 @@ class HTTPConnection:
         elif timing is factory.unread and self.http2_stream is not None and self.http2_stream.is_being_read():
             self._set_deadline(timing)
         else:
+            if timing is factory.unread and not (self.http2_stream is not None and self.http2_stream.is_lingering):
+                factory.log_unread(self.host, self._reader.client)
             self.transport.abortConnection()
 
     def refuse_unreadable(self, error: RequestUnreadable) -> None:

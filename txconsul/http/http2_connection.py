@@ -29,7 +29,7 @@ from txconsul.http.response import BodySource
 from txconsul.http2.errors import ErrorCode, HTTP2Violation
 from txconsul.http2.frames import FRAME_BYTES_MAX, MAX_CONCURRENT_STREAMS, HTTP2Frames, HTTP2Stream
 from txconsul.http2.header_compression import FIELDS_MAX, Fields, HeaderDecoder, encode_headers
-from txconsul.net.stream import Stream
+from txconsul.net.stream import limit_kernel_buffer
 from txconsul.net.tls.transport import TLSTransport
 from txconsul.steps import RESPONSE_SLICE_SECONDS, Steps
 
@@ -129,8 +129,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
                 self.connectionLost()
                 http1.dataReceived(self.unhandled)
                 return False
-            if isinstance(transport.transport, Stream):
-                transport.transport.limit_kernel_buffer(KERNEL_BYTES_MAX)
+        limit_kernel_buffer(transport, KERNEL_BYTES_MAX)
         self._has_greeted = True
         self.send_greeting({MAX_CONCURRENT_STREAMS: STREAMS_MAX})
         return True
@@ -575,10 +574,9 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
     def timed_out(self) -> None:
         """Close the connection because a timeout has expired."""
         timing, self._timing = self._timing, None
-        if timing is self._server.handshaking and self.has_settings:
-            self.close_soon()
-        else:
-            self.abort()
+        if timing is self._server.unread:
+            self._server.log_unread(self.host, self._client)
+        self.abort()
 
     def _update_deadline(self) -> None:
         server = self._server
@@ -589,7 +587,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         elif self.streams or self._decoding is not None:
             self._set_deadline(None)
         else:
-            self._set_deadline(server.idle if self.last_number else server.handshaking)
+            self._set_deadline(server.idle if self.has_settings else server.handshaking)
 
     def _set_deadline(self, deadlines: Deadlines[Any] | None) -> None:
         """Start one of the factory's timeouts unless it runs already, and stop the previous one."""

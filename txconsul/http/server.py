@@ -120,7 +120,7 @@ class HTTPFactory:
     @param header_bytes_max: Consul's C{http_config.max_header_bytes}; 0 or less means the default.
     @param connections_per_client_max: Consul's C{limits.http_max_conns_per_client}; 0 or less means no limit.
     @param handshake_seconds_max: Consul's C{limits.https_handshake_timeout}: with TLS, the time from connecting to the
-        first request.
+        first request, or to the settings of HTTP/2.
     @param head_seconds_max: the time from the first to the last byte of a request's head.
     @param limits: further time limits; None for none.
     @param now_utc: wall time for the C{Date} header, in seconds since 1970.
@@ -249,6 +249,10 @@ class HTTPFactory:
             transport.unregisterProducer()
             transport.replace_protocol(HTTP2Connection(self, client, connection.host))
             connection.connectionLost()
+
+    def log_unread(self, host: str, client: str) -> None:
+        """Log that a response is aborted after L{UNREAD_SECONDS_MAX}."""
+        self.log.warn(host, "Response aborted: the client does not read it: client={client}", client=client)
 
     def closed_by_client(self, connection: HTTPConnection) -> None:
         """Note a connection that may give its place to a new one, although it has responses left."""

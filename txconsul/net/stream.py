@@ -392,7 +392,7 @@ class Stream:
         acknowledge_now(self._socket)
 
     def limit_kernel_buffer(self, size: int) -> None:
-        """Let the kernel take only so many bytes that it cannot send yet. Later ones can then still change places."""
+        """Let the kernel take only so many bytes that it cannot send yet."""
         limit_unsent_bytes(self._socket, size)
 
     def getTcpNoDelay(self) -> bool:
@@ -406,6 +406,15 @@ class Stream:
 
     def setTcpKeepAlive(self, enabled: bool) -> None:
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, enabled)
+
+
+def limit_kernel_buffer(transport: object, size: int = SEND_BYTES_MAX) -> None:
+    """
+    Call L{Stream.limit_kernel_buffer} if a transport has it. Otherwise a paused producer is resumed only after the peer
+    has read more than a megabyte, and a slow reader looks like one that does not read.
+    """
+    if (method := getattr(transport, "limit_kernel_buffer", None)) is not None:
+        method(size)
 
 
 def reset_if_cut(transport: object) -> None:

@@ -33,6 +33,8 @@ _MAPPED_PREFIX = bytes(10) + b"\xff\xff"
 #: A buffer for the largest datagram.
 _BUFFER_BYTES_MIN = 1 << 16
 _TCP_QUICKACK: int | None = getattr(socket, "TCP_QUICKACK", None)
+#: A Python that was built with old headers of Linux has no name for it.
+_TCP_NOTSENT_LOWAT: int | None = 25 if IS_LINUX else getattr(socket, "TCP_NOTSENT_LOWAT", None)
 
 
 def set_keepalive(tcp_socket: socket.socket, seconds: int, probes: int) -> None:
@@ -52,9 +54,9 @@ def acknowledge_now(connected: socket.socket) -> None:
 
 def limit_unsent_bytes(connected: socket.socket, size: int) -> None:
     """Limit the bytes in the send buffer that are not on their way yet, if the system can."""
-    if (option := getattr(socket, "TCP_NOTSENT_LOWAT", None)) is not None:
+    if _TCP_NOTSENT_LOWAT is not None:
         with suppress(OSError):  # it is a unix socket, or closed
-            connected.setsockopt(socket.IPPROTO_TCP, option, size)
+            connected.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, size)
 
 
 def may_be_listening(stream_socket: socket.socket) -> bool:

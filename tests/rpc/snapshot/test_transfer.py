@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 from io import BytesIO
 from typing import Any
+from unittest.mock import patch
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -16,6 +17,7 @@ from tests.rpc.wire import PEER, WireCase
 from txconsul.codec import gomsgpack
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable
+from txconsul.net.memory.stream import MemoryStream
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer, no_tls
 from txconsul.rpc.pieces import STUCK_SECONDS, TURN_BYTES_MAX
@@ -71,6 +73,12 @@ class Operations:
         self.settle(5.0)
         self.assertLess(self.door.given * len(PIECE), 2 * TURN_BYTES_MAX + 4 * INCOMING_BYTES_MAX)
         self.assertEqual(self.take(saved), b"".join(self.door.pieces))
+
+    def test_kernelBuffer(self) -> None:
+        """The server limits its kernel's buffer, so that the progress of a slow reader shows."""
+        with patch.object(MemoryStream, "limit_kernel_buffer", create=True) as limit:
+            self.successResultOf(self.save())
+        limit.assert_called_once()
 
     def test_piecesThatAreNotThereYet(self) -> None:
         """The pieces of a forwarded archive may arrive later."""

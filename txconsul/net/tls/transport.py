@@ -37,7 +37,7 @@ from zope.interface import implementer
 
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.stream import Stream
+from txconsul.net.stream import Stream, limit_kernel_buffer
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.records import RECORD_BYTES_MAX, records_of
 
@@ -399,6 +399,10 @@ class TLSTransport:
 
     def setTcpKeepAlive(self, enabled: bool) -> None:
         cast(ITCPTransport, self.transport).setTcpKeepAlive(enabled)
+
+    def limit_kernel_buffer(self, size: int) -> None:
+        """See L{Stream.limit_kernel_buffer}."""
+        limit_kernel_buffer(self.transport, size)
 
     def getHandle(self) -> SSL.Connection:
         """OpenSSL's connection."""

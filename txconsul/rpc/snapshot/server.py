@@ -28,7 +28,7 @@ from txconsul.language.duration import SECOND
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
-from txconsul.net.stream import reset_if_cut
+from txconsul.net.stream import limit_kernel_buffer, reset_if_cut
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
@@ -246,6 +246,7 @@ class _Operation(TimeoutMixin, Protocol):
             self.transport.loseConnection()
             return
         reset_if_cut(self.transport)
+        limit_kernel_buffer(self.transport)
         self.transport.write(gomsgpack.encode(_reply(saved)))
         self._pump = PieceWriter(self._server.clock, self.transport, saved.pieces, self._on_archive_sent)
         self._pump.start()

@@ -1,0 +1,36 @@
+"""The kernel holds little of a response, so that the progress of a slow reader shows."""
+
+from __future__ import annotations
+
+import socket
+from typing import Any
+from unittest import skipUnless
+
+from tests.http.connected import Case
+from tests.net.fake_pollers import Poller
+from tests.net.tls.chains import SERVER, identity
+from txconsul.http.connection import HTTPConnection
+from txconsul.net.stream import SEND_BYTES_MAX, Stream
+from txconsul.net.tls.contexts import server_options
+from txconsul.net.tls.transport import TLSTransport
+from txconsul.system import IS_LINUX
+
+TCP_NOTSENT_LOWAT = 25
+
+
+@skipUnless(IS_LINUX, "the option has another number")
+class KernelBufferTests(Case):
+    """A new connection limits the unsent bytes of its socket."""
+
+    def limit_of(self, protocol: Any) -> int:
+        with socket.create_server(("127.0.0.1", 0)) as port, socket.create_connection(port.getsockname()) as ours:
+            Stream(ours, ours.getpeername(), self.clock, Poller()).start(protocol)
+            return ours.getsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT)
+
+    def test_plain(self) -> None:
+        self.assertEqual(self.limit_of(HTTPConnection(self.factory, "", "")), SEND_BYTES_MAX)
+
+    def test_tls(self) -> None:
+        options = server_options(identity(SERVER), verify_incoming=False)
+        tls = TLSTransport(options, HTTPConnection(self.factory, "", ""), is_client=False)
+        self.assertEqual(self.limit_of(tls), SEND_BYTES_MAX)
