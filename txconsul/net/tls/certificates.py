@@ -8,7 +8,8 @@ import os
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from OpenSSL import SSL, crypto
@@ -33,7 +34,7 @@ class Identity(NamedTuple):
     @ivar chain: the certificate, then the intermediate ones; empty for none.
     @ivar trusted: the authorities; empty for the system's.
     @ivar is_complete: whether the chain lacks only its root, like those of the mesh. Otherwise OpenSSL completes a lone
-        certificate from the authorities in each handshake, and the peer has to parse them.
+        certificate from the authorities in each handshake, unless a root among them has issued it.
     """
 
     chain: tuple[crypto.X509, ...] = ()
@@ -52,8 +53,20 @@ class Identity(NamedTuple):
         for intermediate in intermediates:
             context.add_extra_chain_cert(intermediate)
         context.check_privatekey()
-        if self.is_complete:
+        if self.is_complete or self._is_issued_by_root(certificate):
             context.set_mode(_NO_AUTO_CHAIN)
+
+    def _is_issued_by_root(self, certificate: x509.Certificate) -> bool:
+        """Whether the issuer is trusted, and only as a root. A peer may need a cross-signed certificate of it."""
+        try:
+            trusted = map(crypto.X509.to_cryptography, self.trusted)
+            issuers = [authority for authority in trusted if authority.subject == certificate.issuer]
+            for issuer in issuers:
+                issuer.verify_directly_issued_by(issuer)
+                certificate.verify_directly_issued_by(issuer)
+        except (InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError, x509.InvalidVersion):
+            return False
+        return bool(issuers)
 
 
 #: Without a certificate; trusts the system's authorities.
