@@ -12,6 +12,7 @@ from tests.simulation.random_writes import RULE_SETS
 from tests.simulation.truth import TruthWorld
 from txconsul.agent.requests import agent_cache
 from txconsul.agent.tokens.default_token import DefaultToken
+from txconsul.caching import entry as cache_entry
 from txconsul.dns.catalog_lookups import Lookups
 from txconsul.door import long_reads
 from txconsul.door.token_watches import TokenWatches
@@ -74,6 +75,13 @@ class TruthTests(SynchronousTestCase):
             world.round(lambda: world.while_cut_off(world.restore))
         self.assertRight(world)
 
+    def test_restoreAtReplicaFirst(self):
+        """Watches and the cache follow a restore that reaches their subscription before the leader has it."""
+        with TruthWorld(0, "^health/service/web$|^web.service.consul") as world:
+            world.round(lambda: move(world, 9))
+            world.round(world.restore_at_replica_first)
+        self.assertRight(world)
+
     @long_search
     def test_random(self):
         """Random changes of all kinds. With the seed 3, the client agent does not stream."""
@@ -99,6 +107,15 @@ class MistakeTests(SynchronousTestCase):
         found = self.findings("^health/service/web$", lambda world: world.set_rules({"app": ""}))
         self.assertIn("settled: GET /v1/health/service/web?cached at server1", found)
         self.assertIn("still waiting: GET /v1/health/service/web?index=0 at server1", found)
+
+    @planted_error
+    def test_indexBeforeRestore(self):
+        """A request with an index from before a restore waits for its whole time."""
+        self.patch(cache_entry, "LOST_INDEX_SECONDS", 1e9)
+        reads = "^health/service/web$|^web.service.consul"
+        found = self.findings(reads, partial(move, number=9), TruthWorld.restore_at_replica_first)
+        self.assertIn("still waiting: GET /v1/health/service/web?index=0&stale at client1", found)
+        self.assertIn("settled: GET /v1/health/service/web?cached at client1", found)
 
     @planted_error
     def test_otherToken(self):

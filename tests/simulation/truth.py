@@ -44,6 +44,8 @@ ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 SETTLING_SECONDS = 8.0
 #: Enough for followers to learn of a write.
 _SPREADING_SECONDS = 0.3
+#: A watch needs fewer requests during one restore.
+_POLLS_MAX = 10
 #: Reads that are not about the replicated state. The overview is counted every five minutes, as in Consul.
 _NOT_COMPARED = re.compile(
     r"snapshot|operator/(autopilot/(health|state)|keyring)|coordinate/datacenters|txconsul/members|acl/replication"
@@ -149,6 +151,8 @@ class TruthWorld:
             if seed % 5 == 4:
                 agent.configuration["cache"] = {"max_bytes": self.rng.choice((0, 50_000, 300_000))}
         self.is_joined = False
+        #: Whether a blocking query that returns nothing new is sent again, as a watch does.
+        self._polls_again = False
         self._exit = ExitStack()
 
     # ---- start and stop ----
@@ -320,6 +324,11 @@ class TruthWorld:
         self._create(("PUT", "snapshot", self.rng.choice(self._archives)))
         self._changes[-1] = "a restore"
 
+    def restore_at_replica_first(self):
+        """Restore a snapshot while the follower's disk is slow, so that the replica has it before the leader."""
+        with patch.object(self.agents[1].disk, "sync_seconds", lambda: 1.0), patch.object(self, "_polls_again", True):
+            self.restore()
+
     def while_cut_off(self, change):
         """Make a change while the client agent reaches no server."""
         self.cluster.part([self.client.name], [agent.name for agent in self.cluster.servers])
@@ -437,7 +446,17 @@ class TruthWorld:
         results = []
         index = int(before.headers.get("x-consul-index", 0))
         is_waiting = index and before.status in (200, 404)
-        request = self._request(read, index) if is_waiting else Deferred()
+
+        async def poll():
+            for _ in range(_POLLS_MAX):
+                response = await self._request(read, index)
+                has_same_index = response.headers.get("x-consul-index") == str(index)
+                if not (self._polls_again and has_same_index and response.body == before.body):
+                    return response
+            self._report(f"does not wait: {read}", f"{_POLLS_MAX} responses had nothing new")
+            return response
+
+        request = Deferred.fromCoroutine(poll()) if is_waiting else Deferred()
         return request.addBoth(results.append), results if is_waiting else None
 
     def _check_blocking(self, read, before, results):

@@ -249,6 +249,7 @@ class Cache:
         kind = entry.kind
         self.counts["fetch_success", kind.name] += 1
         before, entry.index = entry.index, index or 1
+        entry.peak_index = max(entry.peak_index, before)
         is_amended = is_changed and entry.index == before
         waited = entry.index != before or is_amended or not entry.is_current or now - entry.started_at >= QUICK_SECONDS
         entry.is_current, entry.awaits_stored, entry.is_stored = True, False, False

@@ -23,6 +23,15 @@ FAILURES_FREE = 3
 #: The pauses after further failures.
 RETRY = Backoff(2.0, 60.0, jitter=1.0)
 
+#: The longest wait with an index from before a restore. Without any wait, clients would poll in a busy loop while the
+#: leader still has the old state.
+LOST_INDEX_SECONDS = 1.0
+
+
+def limit_wait(seconds: float, min_index: int, index: int, peak_index: int) -> float:
+    """Shorten the wait of a request if the index has reached C{min_index} before, and has gone back since."""
+    return min(seconds, LOST_INDEX_SECONDS) if index < min_index <= peak_index else seconds
+
 
 class CachedType(Struct, frozen=True):
     """
@@ -103,6 +112,7 @@ class CacheEntry:
 
     @ivar request: for the source.
     @ivar index: that of the value; 0 while there is none.
+    @ivar peak_index: the highest index that earlier values had.
     @ivar is_current: False if the response may have changed without a new index, so the next fetch must not wait.
     @ivar is_settling: permissions have just changed, and may change again before the next fetch reaches its server.
     @ivar size: the approximate size of the value in bytes.
@@ -136,6 +146,7 @@ class CacheEntry:
         "kind",
         "lost_at",
         "on_removed",
+        "peak_index",
         "request",
         "size",
         "started_at",
@@ -149,7 +160,7 @@ class CacheEntry:
         self.key = key
         self.kind = kind
         self.request = request
-        self.index = 0
+        self.index = self.peak_index = 0
         self.is_current = True
         self.is_settling = False
         self.value: object = None

@@ -29,7 +29,15 @@ from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
-from txconsul.caching.entry import CachedResponse, CachedType, CacheEntry, CacheOptions, FetchLimits, WaitingRequest
+from txconsul.caching.entry import (
+    CachedResponse,
+    CachedType,
+    CacheEntry,
+    CacheOptions,
+    FetchLimits,
+    WaitingRequest,
+    limit_wait,
+)
 from txconsul.codec.gomsgpack import encode
 from txconsul.dns.catalog_lookups import DNS_SOURCE
 from txconsul.door.blocking_query import bounded_seconds
@@ -378,6 +386,7 @@ class AgentCache:
         """
         requested = options.max_query_time if options.min_query_index else 0
         seconds = bounded_seconds(requested, self._default_query_time, self._max_query_time)
+        seconds = limit_wait(seconds, options.min_query_index, waiter.entry.index, waiter.entry.peak_index)
         if fallback_after is not None:
             seconds = 0.0 if waiter.entry.failures else fallback_after
         elif waiter.entry.index and _has_default_age(waiter.entry.kind, options):

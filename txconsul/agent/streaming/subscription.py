@@ -24,6 +24,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.streaming.instances import StreamedInstances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
+from txconsul.caching.entry import limit_wait
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.door.read_responses import ReadResponse
@@ -146,6 +147,8 @@ class Subscription:
         self._groups: dict[Hashable, _Group] = {}
         #: The highest index that clients may have got, unless the leader has confirmed a lower one.
         self._highest_index = 0
+        #: Like that, but never lowered: other clients may still have an index from before a restore.
+        self._peak_index = 0
         #: Whether ACLs filtered the last response to a blocking query. Events say that only in a summary.
         self._was_filtered = False
 
@@ -181,6 +184,7 @@ class Subscription:
             self.waiting -= 1
         if group is None:
             return self._shared.query(request, context)
+        seconds = limit_wait(seconds, request.options.min_query_index, self._instances.index, self._peak_index)
         waiter = _Waiter(group, request, context)
         waiter.response = Deferred(lambda _: self._on_cancel(waiter))
         waiter.timer = self._shared.clock.callLater(seconds, self._on_timeout, waiter)
@@ -294,6 +298,8 @@ class Subscription:
 
         def on_response(response: Response) -> Response:
             self._was_filtered = response.hidden
+            if self._instances.index < highest_index:  # the leader's old state may be newer than the last event
+                self._peak_index = max(self._peak_index, response.index)
             if not allow_stale and response.index < self._highest_index == highest_index:
                 self._highest_index = max(response.index, self._instances.index)
             return response if streamed is None or response.index > streamed.index else streamed
@@ -443,6 +449,7 @@ class Subscription:
         changed = yield from instances.commit(last)
         self._on_growth(instances.size - size)
         self._highest_index = max(self._highest_index, instances.index)
+        self._peak_index = max(self._peak_index, instances.index)
         is_amended = changed or (summary and (not last.summary or last.summary.is_filtered != summary.is_filtered))
         for group in self._groups.values():
             if changed:
