@@ -110,7 +110,6 @@ class LocalAgent:
             "dc1",
             rng,
             limits or CheckLimits(),
-            lambda id, status, output: self.local.update_check(id, status, output, self.clock.seconds()),
             Entrance(CHECKS, self.clock.seconds),
         )
         self.entries = ServiceEntries(self.served.door, "dc1", self.clock)

@@ -129,8 +129,8 @@ class RepairTests(SynchronousTestCase):
         local = LocalState(0.0, False, Random(1))
         for number in range(REPAIRS_AT_ONCE + 2):
             local.add_service(NodeService(id=f"s{number}", service="s"))
-        local.add_check(HealthCheck(check_id="own", service_id="s1"), 0.0)
-        local.add_check(HealthCheck(check_id="node"), 0.0)
+        local.add_check(HealthCheck(check_id="own", service_id="s1"))
+        local.add_check(HealthCheck(check_id="node"))
         batches = []
         for batch in repairs(local, NODE):
             batches.append([(one.request.service, one.request.checks, one.request.skip_node_update) for one in batch])
@@ -165,7 +165,7 @@ class RepairTests(SynchronousTestCase):
             local.node_in_sync, local.checks = True, Checks()
             for at in range(number):
                 local.add_service(NodeService(id=f"s{at}", service="s"))
-                local.add_check(HealthCheck(check_id=f"c{at}", service_id=f"s{at}"), 0.0)
+                local.add_check(HealthCheck(check_id=f"c{at}", service_id=f"s{at}"))
             for gone in (False, True):
                 walks.clear()
                 asked = [one for batch in repairs(local, NODE) for one in batch if one.done(0.0) is None]

@@ -25,7 +25,7 @@ class OrderTests(SynchronousTestCase):
             for batch in repairs(local, NODE):
                 if local.service("late") is None:
                     local.add_service(NodeService(id="late", service="late"))
-                    local.add_check(HealthCheck(check_id="of-late", service_id="late"), 0.0)
+                    local.add_check(HealthCheck(check_id="of-late", service_id="late"))
                 for repair in batch:
                     sent.append(describe(repair.request))
                     repair.done(0.0)
@@ -36,7 +36,7 @@ class OrderTests(SynchronousTestCase):
         """No service is registered before the checks of its node, without which it would look healthy."""
         local = LocalState(0.0, False, Random(1))
         local.add_service(NodeService(id="web", service="web"))
-        local.add_check(HealthCheck(check_id="disk"), 0.0)
+        local.add_check(HealthCheck(check_id="disk"))
         sent = []
         for batch in repairs(local, NODE):
             for repair in batch:

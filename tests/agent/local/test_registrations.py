@@ -239,6 +239,8 @@ class ServiceTests(RegistrationTestCase):
         self.register("doomed", self.ttl("a", deregister_critical_service_after=SECOND))
         self.register("saved", self.ttl("b", deregister_critical_service_after=SECOND))
         self.register("kept", self.ttl("c"))
+        for id in "abc":
+            self.agent.registrations.update_check(id, CRITICAL, "")
         self.agent.clock.advance(30)
         self.agent.registrations.update_check("b", PASSING, "")
         self.assertEqual(len(self.agent.registrations.services()), 3)

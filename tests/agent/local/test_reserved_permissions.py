@@ -47,7 +47,7 @@ class ReservedTests(EndpointTestCase):
 
     def test_checksOfService(self):
         """Removing or replacing a service needs its checks. In the catalog, C{serfHealth} is the node's check."""
-        self.local.add_check(HealthCheck(check_id=SERF_HEALTH, service_id="web", service_name="web"), 0.0)
+        self.local.add_check(HealthCheck(check_id=SERF_HEALTH, service_id="web", service_name="web"))
         self.assertNeeds(
             "service:write:web node:write:n", lambda token: self.permissions.deregister_service("web", token)
         )

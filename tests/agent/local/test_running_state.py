@@ -89,7 +89,7 @@ class ReloadTests(RunningState, SynchronousTestCase):
         service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
         for _ in range(3):
             self.define(service)
-            self.agent.clock.advance(30)
+            self.agent.clock.pump([1, 29])
         self.assertEqual(self.own.services(), {})
 
 
@@ -121,7 +121,7 @@ class RegistrationTests(RunningState, SynchronousTestCase):
         service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
         for _ in range(3):
             self.define(service)
-            self.agent.clock.pump([30, 30])
+            self.agent.clock.pump([1, 29, 30])
             self.assertEqual(list(self.own.services()), ["web"])
         self.agent.clock.advance(30)
         self.assertEqual(self.own.services(), {})

@@ -298,7 +298,7 @@ class _Running:
     def __init__(self) -> None:
         local = LocalState(0.0, False, Random(1))
         local.add_service(SERVICE)
-        local.add_check(CHECK, 0.0)
+        local.add_check(CHECK)
         self.permissions = Permissions(self.node, local, lambda id: None, {})
 
     def services(self) -> dict[str, NodeService]:

@@ -44,6 +44,7 @@ class LocalHealth(Protocol):
 
     def service(self, id: str) -> NodeService | None: ...
     def checks_of(self, service_id: str) -> Iterable[HealthCheck]: ...
+    def has_failed(self, id: str) -> bool: ...
     def watch(self, service_id: str, callback: Callable[[], object]) -> Callable[[], None]: ...
 
 
@@ -78,6 +79,7 @@ class LocalAlias:
     that service count instead of the alias.
 
     @ivar service_id: the service that it follows.
+    @ivar has_failed: a service is missing or a check has failed. One that only waits for its result has not.
     @param target_of: for a check's ID, returns the ID of the local service that it is an alias of; otherwise None.
     @param notify: called with C{(status, output)} at each change.
     """
@@ -87,6 +89,7 @@ class LocalAlias:
     ) -> None:
         self._local = local
         self.service_id = service_id
+        self.has_failed = False
         self._target_of = target_of
         self._notify = notify
         #: The functions that end the watches, by the ID of the service.
@@ -133,6 +136,7 @@ class LocalAlias:
                 elif target not in service_ids:
                     service_ids.append(target)
         self._watch(["", *service_ids])
+        self.has_failed = bool(missing) or any(self._local.has_failed(check.check_id) for check in checks)
         return alias_result(missing, checks)
 
 

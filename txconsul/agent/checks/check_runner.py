@@ -65,6 +65,7 @@ class CheckRunner:
     @param timeout: seconds after which a run is cancelled, and counts as critical.
     @param notify: called with C{(status, output)} after each run that reaches a threshold.
     @param step_max: see L{STEP_SHARE}.
+    @ivar is_early: the service may still be starting, so a failure of this run does not count towards thresholds.
     """
 
     _log = Logger("txconsul.agent")
@@ -91,7 +92,7 @@ class CheckRunner:
         self._call: IDelayedCall | None = None
         self._current: Deferred[CheckResult] | None = None
         self._running = False
-        self._is_early = False
+        self.is_early = False
 
     def start(self, delay: float | None = None) -> None:
         """@param delay: seconds until the first run; by default a random time within the interval."""
@@ -99,12 +100,12 @@ class CheckRunner:
         self._schedule(self._rng.random() * self._interval if delay is None else delay)
 
     def run_within(self, seconds: float) -> None:
-        """Move the next run forward, if it is due later. The run after it is at a random time within the interval."""
+        """Make the next run early, unless the interval is as short. The run after is at a random time within that."""
         call = self._call
-        if self._running and self._current is None and call and call.getTime() > self._clock.seconds() + seconds:
+        if self._running and self._current is None and call and seconds < self._interval:
             call.cancel()
-            self._is_early = True
-            self._schedule(seconds)
+            self.is_early = True
+            self._schedule(min(seconds, call.getTime() - self._clock.seconds()))
 
     def stop(self) -> None:
         """Stop, and cancel the current run."""
@@ -142,13 +143,14 @@ class CheckRunner:
         self._report_and_schedule(CheckResult(status=CRITICAL, output=f"Timed out ({duration}) running check"))
 
     def _report_and_schedule(self, result: CheckResult) -> None:
-        status = result.status if result.certain else self._thresholds.next_status(result.status)
+        skips_thresholds = result.certain or (self.is_early and result.status == CRITICAL)
+        status = result.status if skips_thresholds else self._thresholds.next_status(result.status)
         if status is not None:
             self._notify(status, result.output)
         # The callback may have stopped this check.
         if self._running:
-            self._schedule(self._rng.random() * self._interval if self._is_early else self._interval)
-            self._is_early = False
+            self._schedule(self._rng.random() * self._interval if self.is_early else self._interval)
+            self.is_early = False
 
     def _schedule(self, seconds: float) -> None:
         early = (self._clock.seconds() + seconds) % self._step

@@ -1,7 +1,7 @@
 """
-Run the checks of a starting agent soon, so that a restart does not take healthy services out of discovery.
+Run new checks and those of a starting agent early, so that they do not keep healthy services out of discovery.
 
-Until its first result, a check keeps the status that anti-entropy finds in the catalog.
+At a start, a check keeps the status that anti-entropy finds in the catalog until its first result.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ PROGRAMS_PER_SECOND = 20
 OTHERS_PER_SECOND = 200
 #: Seconds before the earliest run. Some checks call the agent's own ports, which open meanwhile.
 _DELAY_SECONDS = 0.1
+#: Seconds before the early run of a check that is added later. Its service gets this time to start.
+_NEW_DELAY_SECONDS = 10.0
 
 
 class FirstRuns:
@@ -29,8 +31,8 @@ class FirstRuns:
         self._local = local
         self._clock = clock
         self._end: IDelayedCall | None = None
-        #: The time of the last scheduled run, by the rate.
-        self._last_at: dict[int, float] = {}
+        #: The time of the last scheduled run, by the rate and the delay.
+        self._last_at: dict[tuple[int, float], float] = {}
         #: The checks that run early only if the catalog has them, with their rates.
         self._undecided: dict[str, tuple[CheckRunner, int]] = {}
 
@@ -41,13 +43,15 @@ class FirstRuns:
             self._end = self._clock.callLater(KEEP_SECONDS, self._time_out)
 
     def add(self, id: str, runner: CheckRunner, starts_program: bool) -> None:
-        """Run a check soon, if its first result is expected. A new one with an initial status has no need for that."""
+        """Run a check early if it is critical until its first result, or keeps the catalog's status until then."""
         rate = PROGRAMS_PER_SECOND if starts_program else OTHERS_PER_SECOND
         initial = self._local.initial_statuses.get(id)
         if initial == CRITICAL:
             self._schedule(runner, rate)
         elif initial is not None:
             self._undecided[id] = runner, rate
+        elif self._local.checks[id].check.status == CRITICAL:
+            self._schedule(runner, rate, _NEW_DELAY_SECONDS)
 
     def stop(self) -> None:
         """Cancel the timer."""
@@ -57,10 +61,12 @@ class FirstRuns:
         if id in self._undecided:
             self._schedule(*self._undecided.pop(id))
 
-    def _schedule(self, runner: CheckRunner, rate: int) -> None:
+    def _schedule(self, runner: CheckRunner, rate: int, delay: float = _DELAY_SECONDS) -> None:
         now = self._clock.seconds()
-        self._last_at[rate] = max(self._last_at.get(rate, now) + 1 / rate, now + _DELAY_SECONDS)
-        runner.run_within(self._last_at[rate] - now)
+        seconds = max(self._last_at.get((rate, delay), now) + 1 / rate - now, delay)
+        runner.run_within(seconds)
+        if runner.is_early:
+            self._last_at[rate, delay] = now + seconds
 
     def _time_out(self) -> None:
         self._undecided.clear()

@@ -51,7 +51,7 @@ class LocalCheck(msgspec.Struct, eq=False):
     """
     A check of this agent; C{configured}, C{in_sync}, C{deleted} and C{only_in_catalog} are as for a service.
 
-    @ivar critical_since: the time when it became critical; None in another state.
+    @ivar critical_since: when its time to deregistration started; None unless a result has shown a failure.
     @ivar deferred_until: the time when a new output is sent to the catalog, if only the output has changed; None if the
         catalog has it.
     @ivar registered: the check as it was registered, which is sent to the catalog first; None after that.
@@ -209,6 +209,11 @@ class LocalState:
         """Yield the checks of one service; those of the node if the id is empty."""
         return (entry.check for entry in self.checks.owned_by(service_id) if not entry.deleted)
 
+    def has_failed(self, id: str) -> bool:
+        """Return whether a check is critical by a failure that counts towards deregistration, or by maintenance."""
+        entry = self.checks[id]
+        return entry.critical_since is not None or entry.check.type == "maintenance"
+
     # ---- changing ----
 
     def add_service(
@@ -243,7 +248,7 @@ class LocalState:
             self._notify(id)
             self.on_service_removed(entry.service)
 
-    def add_check(self, check: HealthCheck, now: float, token: str = "", configured: bool = False) -> None:
+    def add_check(self, check: HealthCheck, token: str = "", configured: bool = False) -> None:
         """Add or replace a check. An identical one is not sent to the catalog again."""
         if self.discard_output and check.output:
             check = msgspec.structs.replace(check, output="")
@@ -255,20 +260,19 @@ class LocalState:
             entry.uses_owners_token = before.uses_owners_token
         if before is not None and not before.deleted:
             entry.inherited_output = before.inherited_output
+            entry.critical_since = before.critical_since if check.status == CRITICAL else None
         # An alias of a local service has its result immediately.
         is_starting = check.check_id in self.initial_statuses
         if self._sends_at_once and not entry.in_sync and check.type != "alias" and not is_starting:
             entry.registered = check
-        if check.status == CRITICAL:
-            since = None if before is None or before.deleted else before.critical_since
-            entry.critical_since = now if since is None else since
         self._notify(check.service_id)
 
-    def restart_critical_time(self, id: str, now: float) -> None:
-        """Count the time of a critical check from now on."""
+    def clear_critical_time(self, id: str) -> None:
+        """Stop a check's time to deregistration. Its next failure starts it anew."""
         entry = self.checks[id]
         if entry.critical_since is not None:
-            entry.critical_since = now
+            entry.critical_since = None
+            self._notify(entry.check.service_id)
 
     def check_started(self, id: str) -> None:
         """Note that a check runs with a new definition, so its present output does not explain its next failure."""
@@ -286,20 +290,23 @@ class LocalState:
             entry.deleted, entry.in_sync, entry.deferred_until = True, False, None
             self._notify(entry.check.service_id)
 
-    def update_check(self, id: str, status: str, output: str, now: float) -> None:
+    def update_check(self, id: str, status: str, output: str, now: float, counts: bool = True) -> None:
         """
         Set the state of a check. If only the output has changed, it is sent to the catalog later, which saves writes.
         The first explanation of a failure does not wait.
+
+        @param counts: whether a critical status counts towards deregistration.
         """
         entry = self.checks.get(id)
         if entry is None or entry.deleted:
             return
         if self.discard_output:
             output = ""
-        if status != CRITICAL:
-            entry.critical_since = None
-        elif entry.critical_since is None:
-            entry.critical_since = now
+        has_failed = counts and status == CRITICAL
+        if has_failed != (entry.critical_since is not None):
+            entry.critical_since = now if has_failed else None
+            if entry.check.status == status:  # aliases follow this change too
+                self._notify(entry.check.service_id)
         if entry.in_sync:
             entry.registered = None
         entry.has_result = True
@@ -351,7 +358,6 @@ class LocalState:
             for id, status in statuses.items():
                 entry = self.checks[id]
                 if entry.check.status != status:
-                    entry.critical_since = now if status == CRITICAL else None
                     self._set_result(entry, status, "", now)
 
     # ---- synchronization ----

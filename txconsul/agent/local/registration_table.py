@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
-from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
@@ -85,7 +84,6 @@ class RegistrationTable:
         running: RunningChecks,
         entries: ServiceEntries,
         files: DefinitionFiles,
-        clock: IReactorTime,
         wall: Callable[[], float],
         sidecar_ports: tuple[int, int],
         exposed_checks: ExposedChecks,
@@ -100,7 +98,6 @@ class RegistrationTable:
         self._entries = entries
         entries.changed = self._on_entries_changed
         self._files = files
-        self._clock = clock
         self._wall = wall
         self.ports = SidecarPorts(*sidecar_ports, files)
         self.exposed_checks = exposed_checks
@@ -303,7 +300,7 @@ class RegistrationTable:
 
     def _register_check(self, registered: RegisteredCheck) -> None:
         """
-        Add or replace a check. A registration by the API starts its TTL and its time in the critical state anew, since
+        Add or replace a check. A registration by the API restarts its TTL and clears its time to deregistration, since
         its application may have been restarted. A reload does not.
         """
         id = registered.check.check_id
@@ -311,7 +308,7 @@ class RegistrationTable:
         self.store_check(registered)
         if not is_repeated:
             return
-        self._local.restart_critical_time(id, self._clock.seconds())
+        self._running.clear_critical_time(id)
         ttl, check = self._running.restart_ttl(id), self._local.checks[id].check
         if ttl is not None and check.status != CRITICAL:
             self.store_state(check, ttl)
@@ -360,17 +357,19 @@ class RegistrationTable:
                 check = msgspec.structs.replace(check, name=_default_check_name(owner))
         if definition is None:
             self._running.stop(id)
-            self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
+            self._local.add_check(check, registered.token, registered.configured)
             return check
         routed, port = self.exposed_checks.route(check, definition)
         check = msgspec.structs.replace(check, exposed_port=port)
         ttl, left = definition.ttl / SECOND, None
         if ttl > 0 and self.is_restoring:
             check, left = self._previous_status(check, ttl)
-        self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
+        self._local.add_check(check, registered.token, registered.configured)
         if not self._running.runs(check, routed, registered.token):
             self._local.check_started(id)
             self._running.start(check, routed, registered.token, left)
+            if not self.is_restoring:
+                self._running.run_early(id)
             if ttl > 0 and not self.is_restoring and check.status != CRITICAL:
                 self.store_state(check, ttl)
         return check

@@ -91,7 +91,6 @@ class Registrations(PeriodicService):
             running,
             entries,
             files,
-            clock,
             wall,
             sidecar_ports,
             exposed,

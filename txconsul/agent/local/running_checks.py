@@ -101,7 +101,6 @@ class RunningChecks:
     """
     Starts and stops checks.
 
-    @param changed: called with C{(check_id, status, output)} for each new result.
     @param entrance: has the checks whose programs cannot be started, for the doctor.
     """
 
@@ -115,7 +114,6 @@ class RunningChecks:
         datacenter: str,
         rng: Random,
         limits: CheckLimits,
-        changed: Callable[[str, str, str], object],
         entrance: Entrance,
         servers: ServersBack | None = None,
     ) -> None:
@@ -128,7 +126,6 @@ class RunningChecks:
         self._datacenter = datacenter
         self._rng = rng
         self._limits = limits
-        self._changed = changed
         self._running: dict[str, _Running] = {}
         self._sizes: dict[str, int] = {}
         self._behaviours: dict[str, tuple[str, CheckType, str]] = {}
@@ -160,7 +157,7 @@ class RunningChecks:
             if kind == "plugin":
                 output = truncate_output(output.encode("utf-8", "replace").decode(), self._sizes[id])
             self._log_result(id, status, output)
-            self._changed(id, status, output)
+            self._local.update_check(id, status, output, self._clock.seconds(), self._failure_counts(id))
 
         if kind == "ttl":
             ttl = TTLCheck(definition.ttl / SECOND, self._clock, notify)
@@ -174,7 +171,6 @@ class RunningChecks:
         )
         self._running[id] = running
         running.start()
-        self._add_first_run(id)
 
     def run_soon(self) -> None:
         """Get the first results of all checks soon, at the start of the agent."""
@@ -185,11 +181,25 @@ class RunningChecks:
         ]
         self._first_runs.start(ids)
         for id in ids:
-            self._add_first_run(id)
+            self.run_early(id)
 
-    def _add_first_run(self, id: str) -> None:
-        if id in self._local.initial_statuses and isinstance(runner := self._running[id], CheckRunner):
+    def run_early(self, id: str) -> None:
+        """Move the first run of a check forward, if discovery depends on it."""
+        if isinstance(runner := self._running[id], CheckRunner):
             self._first_runs.add(id, runner, runs_programs(self._behaviours[id][1], self._environment))
+
+    def _failure_counts(self, id: str) -> bool:
+        """Return whether the result that a check reports now counts towards deregistration, if it is critical."""
+        running = self._running.get(id)
+        if isinstance(running, CheckRunner) and running.is_early:
+            return self._local.has_failed(id)  # a time from before a reload goes on
+        return not isinstance(running, LocalAlias) or running.has_failed
+
+    def clear_critical_time(self, id: str) -> None:
+        """Stop a check's time to deregistration until its next result. A local alias has that at once."""
+        self._local.clear_critical_time(id)
+        if isinstance(alias := self._running.get(id), LocalAlias):
+            alias.start()
 
     def _log_result(self, id: str, status: str, output: str) -> None:
         """Log a new status, and a first result that is a failure."""

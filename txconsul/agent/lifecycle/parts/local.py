@@ -40,7 +40,6 @@ class LocalParts:
             datacenter,
             basic.rng,
             check_limits(configuration),
-            lambda id, status, output: local.update_check(id, status, output, clock.seconds()),
             basic.metrics.entrances[CHECKS],
             basic.servers_back,
         )

@@ -1,0 +1,156 @@
+"""A healthy service is never deregistered, and a dead one always is: for each kind of check, with times up to hours."""
+
+from __future__ import annotations
+
+from itertools import permutations, product
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.agent.local_agent import LocalAgent
+from txconsul.agent.checks import check_types
+from txconsul.agent.local.running_checks import CheckLimits
+from txconsul.configuration.definitions.conversion import from_configuration
+from txconsul.records.catalog.services import ServiceDefinition
+from txconsul.records.health import CRITICAL, PASSING, CheckResult
+
+KINDS = {
+    "docker": {"docker_container_id": "web", "args": ["true"]},
+    "grpc": {"grpc": "web:1"},
+    "h2ping": {"h2ping": "web:1"},
+    "http": {"http": "http://web/"},
+    "plugin": {"plugin": "redis"},
+    "script": {"args": ["true"]},
+    "tcp": {"tcp": "web:1"},
+    "udp": {"udp": "web:1"},
+}
+#: The interval, the TTL and the time to deregistration in each order of size, with what happens after the definition.
+TABLE = list(product(permutations((120, 900, 7200)), ("nothing", "reload", "restart", "register")))
+
+
+def service(name, after=60, **check):
+    return {"name": name, "check": {"id": name, "deregister_critical_service_after": f"{after}s", **check}}
+
+
+class TimesTestCase(SynchronousTestCase):
+    """An agent in which each run of a check has the result C{status}."""
+
+    def setUp(self):
+        self.status, self.runs = CRITICAL, []
+        check = SimpleNamespace(run=self.run_check, stop=lambda: None)
+        self.patch(check_types, "_MAKERS", dict.fromkeys(check_types._MAKERS, lambda options: check))
+        self.start()
+
+    def run_check(self):
+        self.runs.append(self.clock.seconds() - self.started_at)
+        return CheckResult(status=self.status, output="ran")
+
+    def start(self, services=()):
+        agent = LocalAgent(limits=CheckLimits(scripts_local=True, scripts_remote=True))
+        self.clock, self.own, self.started_at = agent.clock, agent.registrations, agent.clock.seconds()
+        self.own.loader.load(services, ())
+        self.own.startService()
+
+    def reload(self, services):
+        self.own.loader.reload(services, ())
+
+    def register(self, services):
+        for one in services:
+            self.own.register_service(from_configuration(ServiceDefinition, one), "", True)
+
+    def advance(self, seconds):
+        """Let time pass, so that each delayed call runs when it is due."""
+        end = self.clock.seconds() + seconds
+        while (due := min(call.getTime() for call in self.clock.getDelayedCalls())) < end:
+            self.clock.advance(max(due - self.clock.seconds(), 0))
+        self.clock.advance(end - self.clock.seconds())
+
+
+class TableTests(TimesTestCase):
+    def define(self, interval, ttl, after, event):
+        """Define a service for each kind of check in a new agent, and return their names."""
+        services = [service(kind, after, interval=f"{interval}s", **KINDS[kind]) for kind in check_types._MAKERS]
+        services.append(service("ttl", after, ttl=f"{ttl}s"))
+        services += [service(f"alias-{kind}", after, alias_service=kind) for kind in ("tcp", "ttl")]
+        self.start()
+        (self.register if event == "register" else self.reload)(services)
+        self.advance(50)
+        if event != "nothing":
+            {"reload": self.reload, "restart": self.start, "register": self.register}[event](services)
+        return {one["name"] for one in services}
+
+    @slow
+    def test_healthy(self):
+        """Healthy services stay, also if each update comes late in its TTL."""
+        self.status = PASSING
+        for (interval, ttl, after), event in TABLE:
+            names = self.define(interval, ttl, after, event)
+            for _ in range(8000 // (ttl - 51) + 1):
+                self.advance(ttl - 51)
+                self.assertEqual(set(self.own.services()), names, (interval, ttl, after, event))
+                self.own.update_check("ttl", PASSING, "")
+
+    @slow
+    def test_dead(self):
+        """Dead services are removed after their time, and not before."""
+        for (interval, ttl, after), event in TABLE:
+            names = self.define(interval, ttl, after, event)
+            self.advance(after - 50)
+            self.assertEqual(set(self.own.services()), names, (interval, ttl, after, event))
+            self.advance(max(interval, ttl) + 100)
+            self.assertEqual(self.own.services(), {}, (interval, ttl, after, event))
+
+
+class EarlyRunTests(TimesTestCase):
+    HOURLY = service("web", tcp="web:1", interval="1h", success_before_passing=3)
+
+    def test_slowStart(self):
+        """A failed early run is shown, but counts towards neither deregistration nor thresholds."""
+        for define in (self.start, self.reload, self.register):
+            self.start()
+            self.status = CRITICAL
+            define([self.HOURLY, service("alias", alias_service="web")])
+            self.advance(15)
+            self.assertEqual(self.own.checks()["web"].output, "ran")
+            self.status = PASSING
+            self.advance(3600)
+            self.assertEqual([check.status for check in self.own.checks().values()], [PASSING, PASSING])
+
+    def test_spread(self):
+        """New checks of the node run early, and then at times all over the interval."""
+        self.own.loader.reload((), [{"name": f"c{n}", "tcp": "web:1", "interval": "1h"} for n in range(60)])
+        self.advance(3600)
+        self.assertLess(self.runs[59], 15)
+        self.assertEqual({time // 600 for time in self.runs[60:]}, set(range(6)))
+
+    def test_initiallyPassing(self):
+        """A check that hides nothing does not run early."""
+        self.register([service("web", tcp="web:1", interval="1h", status=PASSING)])
+        self.advance(15)
+        self.assertEqual(self.runs, [])
+
+    def test_changedByReload(self):
+        """The failed early run of a changed check does not clear the time to deregistration."""
+        self.reload([service("web", tcp="web:1", interval="5s")])
+        self.advance(40)
+        self.reload([self.HOURLY])
+        self.advance(55)
+        self.assertEqual(self.own.services(), {})
+
+
+class RegisteredAgainTests(TimesTestCase):
+    def test_cleared(self):
+        """The time to deregistration waits for the next failure, also at an alias."""
+        web = service("web", ttl="1h")
+        self.register([web, service("alias", alias_service="web")])
+        self.own.update_check("web", CRITICAL, "")
+        self.register([web])
+        self.advance(3000)
+        self.assertEqual(set(self.own.services()), {"web", "alias"})
+
+    def test_deadAlias(self):
+        """The alias of a missing service is removed, although its result never changes."""
+        self.register([service("alias", alias_service="web")] * 2)
+        self.advance(95)
+        self.assertEqual(self.own.services(), {})
