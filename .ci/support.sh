@@ -82,6 +82,7 @@ needs() {
 # Run the commands of a stage. If one fails, the stage has failed, but the later commands still run.
 run_commands() (
   set -E
+  export TXCONSUL_TEST_TIMES=$work/$stage.tests
   trap 'touch "$work/$stage.failed"' ERR
   "stage_$stage"
 )

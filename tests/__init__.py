@@ -7,6 +7,7 @@ L{tests.suites} divides them among the stages of C{.ci/run}.
 import gc
 import os
 import sys
+import time
 from pathlib import Path
 from typing import TypeVar
 
@@ -91,6 +92,17 @@ if SEED_BASE:
     from txconsul.testing import MemoryCluster
 
     MemoryCluster.__init__.__kwdefaults__["seed"] += SEED_BASE  # type: ignore[index]
+
+# .ci/tally prints the longest tests. With several workers, trial's reporters do not get their times.
+if _TIMES_FILE := os.environ.get("TXCONSUL_TEST_TIMES"):
+
+    def _run_and_record(test, result, run=_synctest.SynchronousTestCase.run):
+        started, cpu_before = time.monotonic(), time.process_time()
+        run(test, result)
+        with open(_TIMES_FILE, "a", encoding="utf-8") as file:
+            file.write(f"{time.monotonic() - started:.1f} {time.process_time() - cpu_before:.1f} {test.id()}\n")
+
+    _synctest.SynchronousTestCase.run = _run_and_record
 
 # In this process, a read fails if it uses a part of the state that its watch keys do not cover.
 check_reads()

@@ -91,6 +91,16 @@ class StageTests(SynchronousTestCase):
         done = subprocess.run(command, env={**os.environ, "CI": "true"}, capture_output=True, text=True)
         return done.returncode, done.stdout.splitlines()[-1]
 
+    def test_longestTests(self) -> None:
+        """The twenty longest tests of all stages are printed, the longest first."""
+        work = Path(self.mktemp())
+        work.mkdir()
+        for first, stage in enumerate(("real", "slow")):
+            (work / f"{stage}.tests").write_text("".join(f"{n}.0 0.1 tests.t{n}\n" for n in range(first, 30, 2)))
+        done = subprocess.run([sys.executable, ROOT / ".ci/tally", work, "1"], capture_output=True, text=True)
+        names = [word for word in done.stdout.split() if word.startswith("tests.")]
+        self.assertEqual(names, [f"tests.t{n}" for n in range(29, 9, -1)])
+
     def test_withoutShared(self) -> None:
         """A stage that lacks its data is skipped with the reason. In CI it fails."""
         clone = Path(self.mktemp()).resolve() / "clone"

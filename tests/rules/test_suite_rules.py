@@ -16,6 +16,7 @@ from tests.suites import has_own_stage
 
 #: The modules that may measure time, and why no result depends on the machine's speed.
 TIMED = {
+    "tests/__init__.py": "durations for .ci/tally",
     "tests/agent/introspection/test_profiles.py": "it uses CPU time as the input of the profiler",
     "tests/conformance/conversation.py": "whether a blocking query waited; a scenario that fails is tried again",
     "tests/fuzz/__main__.py": "a program that prints durations",
