@@ -80,7 +80,7 @@ nav:
           - docs/reference/secured-clusters.md
           - docs/reference/internal.md
           - docs/reference/records.md
-      - docs/kv.md
+      - docs/key-expiry-paging-replication.md
       - docs/events.md
       - docs/filter.md
       - docs/queries.md

@@ -1,4 +1,4 @@
-"""The examples in docs/kv.md have the results that they show."""
+"""The examples in docs/key-expiry-paging-replication.md have the results that they show."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.testing import MemoryCluster
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "kv.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "key-expiry-paging-replication.md"
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 

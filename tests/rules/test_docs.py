@@ -174,13 +174,20 @@ class VersionTests(SynchronousTestCase):
     """The version and the changelog."""
 
     def test_betweenReleases(self) -> None:
-        """The version is the changelog's newest, or a later one with C{.dev0} while news are waiting."""
+        """The version is the changelog's newest with a date, or a later one with C{.dev0} while news are waiting."""
         if not (ROOT / "CHANGELOG.md").is_file():
             self.skipTest("there is no documentation beside the tests")
-        released = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+        released = re.findall(r"^## (\S+) \(\d", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
         if list((ROOT / "docs" / "news").glob("[!.]*")) or __version__ != released[0]:
             self.assertRegex(__version__, r"^\d+\.\d+\.\d+\.dev0$")
             self.assertNotIn(__version__.removesuffix(".dev0"), released)
+
+    def test_unreleased(self) -> None:
+        """Only the version in development may be marked as unreleased."""
+        if not (ROOT / "CHANGELOG.md").is_file():
+            self.skipTest("there is no documentation beside the tests")
+        unreleased = re.findall(r"^## (\S+) \(unreleased\)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+        self.assertIn([f"{version}.dev0" for version in unreleased], ([], [__version__]))
 
 
 class EventsTests(TestCase):
@@ -207,11 +214,11 @@ class EventsTests(TestCase):
 
 
 class ReplicationTests(SynchronousTestCase):
-    """The configuration in docs/kv.md that copies keys from another datacenter."""
+    """The configuration in docs/key-expiry-paging-replication.md that copies keys from another datacenter."""
 
     def test_example(self) -> None:
         """A server with it copies the keys that the page names, and its status is as shown."""
-        page = ROOT / "docs" / "kv.md"
+        page = ROOT / "docs" / "key-expiry-paging-replication.md"
         if not page.is_file():
             self.skipTest("there is no documentation beside the tests")
         section = page.read_text().partition("\n## Replication\n")[2]
