@@ -38,6 +38,10 @@ def serve(network) -> Site:
     return site
 
 
+def serve_on_global_reactor(network) -> None:
+    network.listen("tcp:80", Site(Resource()))
+
+
 def start_cluster(case, plugin, configuration) -> MemoryCluster:
     cluster = MemoryCluster(configuration=configuration, plugins=[plugin]).start()
     case.addCleanup(cluster.stop)
@@ -136,6 +140,7 @@ class Checks:
 
     def contracts(self, make):
         yield contracts.CheckKindContract, {"make_kind": make, "start_server": staticmethod(serve)}
+        yield contracts.CheckKindContract, {"make_kind": make, "start_server": staticmethod(serve_on_global_reactor)}
 
     def works(self, case, plugin):
         """The check follows a partition, and does not connect after its deregistration."""

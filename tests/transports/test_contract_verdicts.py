@@ -64,6 +64,18 @@ class VerdictTests(SynchronousTestCase):
             verdicts = not self.complaint(provider, links), self.federates(provider, links)
             self.assertEqual(verdicts, (works, works), name)
 
+    def test_listensOnce(self):
+        """An agent never listens again on a network that it has stopped."""
+
+        class Network(WrappedNetwork):
+            def listen(self, description, factory):
+                self.listen = None
+                return super().listen(description, factory)
+
+        provider = Wrapping()
+        provider.network = lambda options, below, context: Network(below)
+        self.assertEqual(self.complaint(provider, ["lan"], "test_stop"), "")
+
     def test_namesBothWays(self):
         for test in ("test_streams", "test_cluster"):
             self.assertRegex(self.complaint(Wrapping(Encoded), ["wan"], test), "ISinglePortNetwork, or .* link rpc")
@@ -72,3 +84,7 @@ class VerdictTests(SynchronousTestCase):
 class SinglePortTests(TransportContract, TestCase):
     links = ("wan",)
     make_provider = SinglePortEncoding
+
+    def setUp(self):
+        """Add a host whose timer is not the transport's."""
+        self.wire.host("relay", "10.0.0.9").clock.callLater(3600, lambda: None)

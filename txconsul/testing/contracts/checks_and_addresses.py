@@ -51,10 +51,6 @@ class _AsksServer(PluginCase):
         server.kill()
 
     @cached_property
-    def _plugin_clock(self) -> ProcessClock:
-        return ProcessClock(self.clock)
-
-    @cached_property
     def _network(self) -> INetwork:
         self.start_server(self.wire.host("server", "10.0.0.2") if self._real_clock is None else self.network)
         return _NetworkWithClock(self.network, self._plugin_clock) if self._real_clock is None else self.network
@@ -68,12 +64,6 @@ class _AsksServer(PluginCase):
         call.cancel()
         await deferLater(self.network.clock, 0)  # the plugin's function that has given the result returns first
         return outcome
-
-    def assert_released(self) -> None:
-        """Fail unless the plugin's connections and timers end within a second. Those of its server may remain."""
-        self.clock.advance(1.0)
-        self.assertFalse("test" in self.wire.hosts and self.wire.hosts["test"].streams, "open connections")
-        self.assertEqual(self._plugin_clock.getDelayedCalls(), [], "pending timers")
 
 
 class CheckKindContract(_AsksServer):

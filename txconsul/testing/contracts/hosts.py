@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import cached_property
 from random import Random
 from typing import TYPE_CHECKING, TypeVar
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
+from twisted.web.http import HTTPChannel, HTTPFactory
 
 from txconsul.net.memory import Wire
-from txconsul.testing.clock import SimulatedClock
+from txconsul.testing.clock import ProcessClock, SimulatedClock
 
 if TYPE_CHECKING:
     from twisted.trial.unittest import TestCase as _TestCase
@@ -29,6 +31,8 @@ PATIENCE_SECONDS = 120.0
 class SimulatedHosts(_TestCase):
     """A simulated network and clock, new for each test."""
 
+    _plugin_hosts: tuple[str, ...] = ("test",)
+
     @cached_property
     def clock(self) -> SimulatedClock:
         """The simulated time."""
@@ -37,7 +41,12 @@ class SimulatedHosts(_TestCase):
     @cached_property
     def wire(self) -> Wire:
         """The simulated network. C{wire.host(name, address)} adds a host, and returns its C{INetwork}."""
+        self.addCleanup(_cancel_web_timers, _web_timers())  # the hosts end with the test
         return Wire(self.clock, Random(1))
+
+    @cached_property
+    def _plugin_clock(self) -> ProcessClock:
+        return ProcessClock(self.clock)
 
     def advance_until(self, condition: Callable[[], object], what: str, seconds: float = PATIENCE_SECONDS) -> None:
         """Advance the time until a condition is true. The test fails if that takes longer than C{seconds}."""
@@ -84,7 +93,20 @@ class SimulatedHosts(_TestCase):
         return outcome
 
     def assert_released(self) -> None:
-        """Fail unless all connections end within a second, and no timer remains."""
+        """Fail unless the plugin's connections and timers end within a second. Those of other hosts may remain."""
         self.clock.advance(1.0)
-        self.assertEqual([host.name for host in self.wire.hosts.values() if host.streams], [], "open connections")
-        self.assertEqual(self.clock.getDelayedCalls(), [], "pending timers")
+        connected = [name for name, host in self.wire.hosts.items() if host.streams and name in self._plugin_hosts]
+        self.assertEqual(connected, [], "open connections")
+        self.assertEqual(self._plugin_clock.getDelayedCalls(), [], "pending timers")
+
+
+def _web_timers() -> set[IDelayedCall]:
+    """Return the timers of twisted.web's servers in the global reactor, which a C{Site} uses by default."""
+    reactor = sys.modules.get("twisted.internet.reactor")
+    calls = [] if reactor is None else reactor.getDelayedCalls()
+    return {call for call in calls if isinstance(getattr(call.func, "__self__", None), HTTPFactory | HTTPChannel)}
+
+
+def _cancel_web_timers(keep: set[IDelayedCall]) -> None:
+    for call in _web_timers() - keep:
+        call.cancel()

@@ -151,6 +151,7 @@ class TransportContract(StreamContract):
     links: Sequence[Link] = ("lan", "rpc", "wan", "clients")
     reactor: IReactor | None = None
     timeout = PATIENCE_SECONDS
+    _plugin_hosts = ("node1", "node2")
 
     def make_provider(self) -> ITransportProvider:
         """The plugin."""
@@ -173,7 +174,8 @@ class TransportContract(StreamContract):
     def _hosts(self) -> list[tuple[INetwork, str]]:
         if self.reactor is not None:
             return [(DirectNetwork(self.reactor), LOOPBACK)] * 2
-        return [(self.wire.host(f"node{number}", f"10.0.0.{number}"), f"10.0.0.{number}") for number in (1, 2)]
+        hosts = zip(self._plugin_hosts, ("10.0.0.1", "10.0.0.2"), strict=True)
+        return [(self.wire.host(name, address, clock=self._plugin_clock), address) for name, address in hosts]
 
     @cached_property
     def _directory(self) -> Path:
@@ -361,20 +363,17 @@ class TransportContract(StreamContract):
                 await self._exchange_packets(first, second)
 
     async def test_stop(self) -> None:
-        """When its ports stop listening, a network holds no connection and no timer. The ports can be used again."""
+        """When its ports stop listening, a network holds no connection and no timer. The ports are free."""
         for use in self._uses():
             caller, callee = await self._open_link(*use)
-            for is_again in (False, True):
-                if is_again:
-                    await self._listen(callee)
-                    if caller.has_datagrams:
-                        await self._listen(caller)
-                await self._echo(caller, callee, b"data")
-                if caller.has_datagrams:
-                    await self._exchange_packets(caller, callee)
-                await self._close(caller)
-                await self._close(callee)
-                self.assert_released()
+            await self._echo(caller, callee, b"data")
+            if caller.has_datagrams:
+                await self._exchange_packets(caller, callee)
+            await self._close(caller)
+            await self._close(callee)
+            self.assert_released()
+            await self._listen(callee._replace(network=self._hosts[1][0]))
+            await self._close(callee)
 
     async def test_cluster(self) -> None:
         """Whole agents start with the transport. Writes pass from a client agent to both datacenters."""
