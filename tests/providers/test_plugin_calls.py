@@ -6,6 +6,7 @@ import gc
 import json
 from inspect import unwrap
 from typing import Any
+from weakref import WeakValueDictionary
 
 from twisted.internet.defer import Deferred, fail, inlineCallbacks, succeed
 from twisted.internet.error import ConnectError, ConnectionRefusedError, DNSLookupError
@@ -15,14 +16,20 @@ from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import directlyProvides
 
+from tests import slow
 from tests.providers.sample_plugins import crash, returning
+from tests.transports.wrappers import WrappedNetwork
+from txconsul.agent import garbage_collector
 from txconsul.agent.full_collection import UnhandledErrors
+from txconsul.agent.garbage_collector import freeze
 from txconsul.errors import DiskFailed
-from txconsul.interfaces import IReservingLogStore, ISecureNetwork, ISinglePortNetwork
+from txconsul.interfaces import IReservingLogStore, ISecureNetwork, ISinglePortNetwork, ITransportProvider
 from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut, plugin_log
 from txconsul.providers.plugin_proxies import log_proxy, network_proxy, snapshots_proxy, stable_proxy
 from txconsul.storage.backend_marker import MarkingLog
 from txconsul.storage.disk_thread import Inline
+from txconsul.testing import MemoryCluster
+from txconsul.transports.framing import FramedNetwork
 
 
 class Own:
@@ -88,16 +95,42 @@ class CallerTests(CallerCase):
         self.clock.advance(1)
         self.failureResultOf(waiting, PluginTimedOut)
 
+
+class UnhandledErrorTests(CallerCase):
+    def setUp(self) -> None:
+        """Hide the Deferreds of other tests, and start the service."""
+        super().setUp()
+        gc.freeze()
+        self.addCleanup(gc.unfreeze)
+        self.patch(garbage_collector, "_debug_infos", WeakValueDictionary())
+        UnhandledErrors(self.clock).startService()
+
     def test_unhandledError(self) -> None:
         """It is logged within a minute, although its Deferred is in a reference cycle."""
         gc.disable()
         self.addCleanup(gc.enable)
-        UnhandledErrors(self.clock).startService()
         cycle: list[object] = [fail(ZeroDivisionError())]
         cycle.append(cycle)
         del cycle
         self.clock.advance(59)
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
+
+    def test_unhandledErrorInFrozenCycle(self) -> None:
+        """It is logged within a minute, and not again when it is freed."""
+        cycle: list[object] = [fail(ZeroDivisionError())]
+        cycle.append(cycle)
+        freeze()
+        self.clock.pump([1] * 59)
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
+        cycle.clear()
+        self.assertEqual(self.flushLoggedErrors(), [])
+
+    def test_errorsThatAreHandledLater(self) -> None:
+        """Any error may wait for one interval, and one of Twisted for longer."""
+        for failed in fail(ZeroDivisionError()), fail(ConnectError()):
+            self.clock.pump([1] * 40)
+            self.failureResultOf(failed)
+        self.assertEqual(self.flushLoggedErrors(), [])
 
 
 class NetworkTests(CallerCase):
@@ -109,6 +142,28 @@ class NetworkTests(CallerCase):
         proxy = network_proxy(Own(connect_to_server=crash, resolve=crash), self.caller)
         self.failureResultOf(proxy.connect_to_server(), ConnectError)
         self.failureResultOf(proxy.resolve(), DNSLookupError)
+
+    @slow
+    def test_belowFraming(self) -> None:
+        """An error in the connection for a datagram is logged with its line, and without secrets."""
+
+        class Inner(WrappedNetwork):
+            async def connect(self, description: str, factory: object) -> object:
+                if is_broken:
+                    raise KeyError("hunter2hunter2")
+                return await self.original.connect(description, factory)
+
+        is_broken = False
+        plugin = Own(ITransportProvider, name="own", network=lambda _, net, context: FramedNetwork(Inner(net), context))
+        settings = {"transports": {"lan": "own password=hunter2hunter2"}}
+        with MemoryCluster(clients=1, configuration=settings, plugins=[plugin]) as cluster:
+            cluster.advance(5)
+            is_broken = True
+            cluster.wire.part(["server1"], ["client1"])
+            cluster.advance(10)
+        logged = "\n".join(map(formatEvent, self.events))
+        self.assertRegex(logged, r"gossip cannot connect .* KeyError in connect at .*test_plugin_calls.py:\d+")
+        self.assertNotIn("hunter2", logged)
 
     def test_refusedConnection(self) -> None:
         """It is no fault of the plugin."""

@@ -11,15 +11,17 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
+from weakref import WeakSet
 
 from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.garbage_collector import freeze, release_failures
+from txconsul.agent.garbage_collector import failed_deferreds, freeze, release_failures
 from txconsul.agent.timers import PeriodicService
 from txconsul.driver import Alarm
 from txconsul.metrics.jobs import NoJob
+from txconsul.providers.plugin_calls import is_built_in
 from txconsul.system.memory import release_free_memory
 from txconsul.system.processes import own_memory
 
@@ -28,7 +30,7 @@ GROWTH = 0.25
 #: The least time between two automatic collections, and the time between two checks of the memory after that.
 INTERVAL_SECONDS, CHECK_SECONDS = 3600.0, 60.0
 #: The time between two collections for L{UnhandledErrors}.
-UNHANDLED_SECONDS = 30.0
+UNHANDLED_SECONDS = 25.0
 
 #: The number of objects and their bytes, by the name of their type.
 Garbage = dict[str, list[int]]
@@ -98,16 +100,27 @@ class UnhandledErrors(PeriodicService):
     """
     Collects the garbage that is not frozen at intervals. Twisted logs the unhandled error of a Deferred only when that
     is freed, and a quiet agent hardly collects by itself.
+
+    A Deferred is never freed if a plugin keeps it, or if it is in a frozen cycle. So an error is also logged when it
+    has been unhandled for a whole interval. Those of txconsul and Twisted, such as a lost connection, may wait longer.
     """
 
     jobs = NoJob("it works in memory, and cannot fail")
 
     def __init__(self, clock: IReactorTime) -> None:
         super().__init__(clock, UNHANDLED_SECONDS, "Cannot collect garbage", now=False)
+        self._seen: WeakSet[object] = WeakSet()
 
     def _act(self) -> None:
         release_failures()
         gc.collect()
+        earlier, self._seen = self._seen, WeakSet()
+        for info, failure in failed_deferreds():
+            if info in earlier:
+                info.failResult = None  # Twisted does not log it again, and a later errback still gets it
+                _log.failure("Unhandled error in Deferred:", failure)
+            elif not is_built_in(failure.value):
+                self._seen.add(info)
 
 
 class FullCollections(Service):

@@ -12,7 +12,9 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from weakref import WeakValueDictionary
 
+from twisted.internet.defer import DebugInfo
 from twisted.python.failure import Failure
 
 from txconsul.errors import drop_frames
@@ -31,6 +33,9 @@ UNFROZEN_MAX = 15_000
 #: Fewer objects are frozen when the counts add up to this, because counting them again and again takes time too.
 COUNTED_MAX = 10 * UNFROZEN_MAX
 
+#: The objects in which Deferreds keep their unhandled errors, by ID. The collector cannot list them once frozen.
+_debug_infos: WeakValueDictionary[int, DebugInfo] = WeakValueDictionary()
+
 
 def freeze() -> None:
     """
@@ -44,11 +49,23 @@ def freeze() -> None:
 
 
 def release_failures() -> None:
-    """Replace the tracebacks of all failures that are not frozen by their text, which ends their reference cycles."""
-    for failure in gc.get_referrers(Failure):
-        if type(failure) is Failure and hasattr(failure, "tb"):  # another thread may be creating it
-            failure.frames = failure.frames
-            drop_frames(failure)
+    """
+    Replace the tracebacks of all failures that are not frozen by their text, which ends their reference cycles.
+    Remember the Deferreds that have failed, for L{failed_deferreds}.
+    """
+    for found in gc.get_referrers(Failure, DebugInfo):
+        if type(found) is DebugInfo:
+            _debug_infos[id(found)] = found
+        elif type(found) is Failure and hasattr(found, "tb"):  # another thread may be creating it
+            found.frames = found.frames
+            drop_frames(found)
+
+
+def failed_deferreds() -> Iterator[tuple[DebugInfo, Failure]]:
+    """Yield the errors that L{release_failures} has seen in Deferreds, and that no errback has handled since."""
+    for reference in _debug_infos.valuerefs():
+        if (info := reference()) is not None and info.failResult is not None:
+            yield info, info.failResult
 
 
 class GarbageCollector:
@@ -123,7 +140,7 @@ class PeriodicFreezer:
 
 def configure_collector(freezer: GarbageCollector) -> None:
     """Freeze the present objects, collect less often, and freeze again as the process grows."""
-    gc.freeze()
+    freeze()
     gc.set_threshold(*THRESHOLDS)
     gc.callbacks.append(freezer.on_collection)
     gc.enable()

@@ -128,8 +128,14 @@ def _make_network(
     name, options = configuration.transports.choice(context.link)
     hide = partial(hide_secrets, options=options)
     caller = PluginCaller(f"the transport {name!r}", provider, (TxconsulError,), PluginError, hide, log=None)
+
+    def wrap(network: INetwork) -> INetwork:
+        if network is not below and not is_built_in(provider):
+            network = network_proxy(network, replace(caller, log=plugin_log(below.clock)))
+        return network
+
     try:
-        network: INetwork = caller.configure("network", dict(options), below, context)
+        network: INetwork = caller.configure("network", dict(options), below, replace(context, wrap_network=wrap))
     except (TxconsulError, ValueError) as error:
         refusal = _refusal(configuration, context.link, f"{name}: {hide(str(error))}")
         if isinstance(error, OSError | TLSUnusable) or isinstance(error.__context__, OSError | TLSUnusable):
@@ -141,9 +147,7 @@ def _make_network(
     except Invalid:
         reason = f"{name}: the transport is broken: its result, a {type(network).__name__}, does not provide INetwork"
         raise _refusal(configuration, context.link, reason) from None
-    if network is not below and not is_built_in(provider):
-        network = network_proxy(network, replace(caller, log=plugin_log(below.clock)))
-    return network
+    return wrap(network)
 
 
 def _refusal(configuration: AgentConfiguration, link: str, reason: str) -> ConfigurationError:

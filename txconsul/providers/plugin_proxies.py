@@ -17,6 +17,7 @@ from zope.interface import directlyProvides, implementer, providedBy
 
 from txconsul.errors import GapInLog
 from txconsul.interfaces import ISnapshotSink
+from txconsul.plugins import PluginError
 from txconsul.providers.plugin_calls import PluginCaller, is_built_in
 
 #: These are about another host or a port, and are no fault of a plugin.
@@ -41,7 +42,7 @@ class _Proxy:
 
 def network_proxy(network: object, caller: PluginCaller) -> Any:
     """Wrap an C{INetwork}. An exception counts as a failed connection, a failed lookup or a lost datagram."""
-    caller = replace(caller, expected=NETWORK_ERRORS)
+    caller = replace(caller, expected=(*NETWORK_ERRORS, PluginError))  # that is from the proxy of an inner network
     connect = replace(caller, error=lambda text: error.ConnectError(string=text)).start
     resolve = replace(caller, error=error.DNSLookupError).start
 

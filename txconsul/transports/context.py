@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, NamedTuple, Protocol
 
-from txconsul.interfaces import IMetricSink
+from txconsul.interfaces import IMetricSink, INetwork
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
@@ -87,6 +87,8 @@ class TransportContext:
         datagram that came from outside.
     @ivar gateways_to: returns the hosts and ports of the mesh gateways that lead to another datacenter's servers, in
         the order in which to try them. It is empty without C{connect.enable_mesh_gateway_wan_federation}.
+    @ivar wrap_network: wraps an inner network of the plugin as the agent wraps the outer one, so that its exceptions
+        are logged with their line and without secrets. C{FramedNetwork} calls it.
     """
 
     link: Link
@@ -100,3 +102,4 @@ class TransportContext:
     advertised: tuple[str, int] | None = None
     allowed_networks: tuple[str, ...] = ()
     gateways_to: Callable[[str], Sequence[tuple[str, int]]] = lambda datacenter: ()
+    wrap_network: Callable[[INetwork], INetwork] = lambda network: network

@@ -46,7 +46,7 @@ class FramedNetwork:
         @raise ValueError: an option is invalid.
         """
         self.clock = below.clock
-        self._below = below
+        self._below = below = context.wrap_network(below)
         self._link = self._link_type(below, context, options)
         self._ports: dict[Address, FramedPort] = {}
 
@@ -127,7 +127,7 @@ class FramedPort:
             return succeed(None)
         del self._ports[self.address]
         acceptor.close_unknown()
-        return self._listening.stopListening() or succeed(None)
+        return maybeDeferred(self._listening.stopListening)  # type: ignore[call-overload, no-any-return]
 
 
 @implementer(IListeningPort)
