@@ -122,6 +122,13 @@ class ServerPortTests(SynchronousTestCase):
         self.connect()[0].dataReceived(b"\x01")
         self.assertEqual(len(self.made), 1)
 
+    def test_refusedPeerDoesNotClose(self) -> None:
+        """A refused connection is aborted if it is still open at the handshake's timeout."""
+        protocol, transport = self.connect()
+        protocol.dataReceived(b"\xff")
+        self.clock.advance(5)
+        self.assertTrue(transport.disconnected)
+
     def test_silence(self) -> None:
         """A connection without a first byte is closed after 5 seconds; after the byte, it may be idle for ever."""
         _, silent = self.connect()

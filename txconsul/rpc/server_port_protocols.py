@@ -227,7 +227,6 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
     def dataReceived(self, data: bytes) -> None:
         if not data or self.transport.disconnecting:
             return
-        self.setTimeout(None)
         if self._inside is FirstByte.TLS_INSECURE:  # the first byte was outside the TLS connection
             inner, rest = self._build_protocol(self._inside), data
         elif data[0] == NATIVE_TLS and not self._inside:
@@ -235,8 +234,9 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
         else:
             inner, rest = self._protocol(data[0]), data[1:]
         if inner is None:
-            self.transport.loseConnection()
+            self.transport.loseConnection()  # TLS waits for the peer to close, so the timeout still applies
             return
+        self.setTimeout(None)
         self.hand_over(inner, rest)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
@@ -311,5 +311,6 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
         self._port.warnings.warn((host_of(address), subject), text, peer=format_address(address), **values)
 
     def timeoutConnection(self) -> None:
-        self._log_problem("silent", "{peer} sent no first byte in time: closed")
+        if not self.transport.disconnecting:
+            self._log_problem("silent", "{peer} sent no first byte in time: closed")
         self.transport.abortConnection()
