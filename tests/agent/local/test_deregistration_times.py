@@ -149,6 +149,22 @@ class RegisteredAgainTests(TimesTestCase):
         self.advance(3000)
         self.assertEqual(set(self.own.services()), {"web", "alias"})
 
+    def test_earlyRunIsNotPostponed(self):
+        """Registrations do not postpone the early run, even if each changes the check."""
+        for port in range(1, 6):
+            self.register([service("web", tcp=f"web:{port}", interval="24h")])
+            self.advance(3)
+        self.assertEqual(len(self.runs), 1)
+
+    def test_noBacklog(self):
+        """Checks that were removed before their early run do not delay that of another."""
+        for _ in range(150):
+            self.register([service("job", args=["true"], interval="24h")])
+            self.register([{"name": "job"}])
+        self.register([service("web", args=["true"], interval="24h")])
+        self.advance(15)
+        self.assertEqual(self.own.checks()["web"].output, "ran")
+
     def test_deadAlias(self):
         """The alias of a missing service is removed, although its result never changes."""
         self.register([service("alias", alias_service="web")] * 2)

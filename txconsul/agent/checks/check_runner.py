@@ -107,6 +107,11 @@ class CheckRunner:
             self.is_early = True
             self._schedule(min(seconds, call.getTime() - self._clock.seconds()))
 
+    def seconds_to_early_run(self) -> float | None:
+        """Return the time until the early run begins; None unless it is still to come."""
+        is_waiting = self.is_early and self._current is None
+        return self._call.getTime() - self._clock.seconds() if is_waiting and self._call else None
+
     def stop(self) -> None:
         """Stop, and cancel the current run."""
         self._running = False

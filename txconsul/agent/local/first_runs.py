@@ -64,6 +64,7 @@ class FirstRuns:
     def _schedule(self, runner: CheckRunner, rate: int, delay: float = _DELAY_SECONDS) -> None:
         now = self._clock.seconds()
         seconds = max(self._last_at.get((rate, delay), now) + 1 / rate - now, delay)
+        seconds = min(seconds, delay + len(self._local.checks) / rate)  # any longer wait would be for removed checks
         runner.run_within(seconds)
         if runner.is_early:
             self._last_at[rate, delay] = now + seconds

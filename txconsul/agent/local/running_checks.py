@@ -141,11 +141,12 @@ class RunningChecks:
 
     def start(self, check: HealthCheck, definition: CheckType, token: str, ttl_left: float | None = None) -> None:
         """
-        Start a check, and stop an earlier one with the same id.
+        Start a check, and stop an earlier one with the same id. A pending early run keeps its time.
 
         @param ttl_left: the remaining seconds of a TTL check.
         """
         id = check.check_id
+        early = before.seconds_to_early_run() if isinstance(before := self._running.get(id), CheckRunner) else None
         self.stop(id)
         self._behaviours[id] = _behaviour(check, definition, token)
         limit = self._limits.output_size_max
@@ -171,6 +172,8 @@ class RunningChecks:
         )
         self._running[id] = running
         running.start()
+        if early is not None and isinstance(running, CheckRunner):
+            running.run_within(early)
 
     def run_soon(self) -> None:
         """Get the first results of all checks soon, at the start of the agent."""
@@ -185,7 +188,7 @@ class RunningChecks:
 
     def run_early(self, id: str) -> None:
         """Move the first run of a check forward, if discovery depends on it."""
-        if isinstance(runner := self._running[id], CheckRunner):
+        if isinstance(runner := self._running[id], CheckRunner) and not runner.is_early:
             self._first_runs.add(id, runner, runs_programs(self._behaviours[id][1], self._environment))
 
     def _failure_counts(self, id: str) -> bool:
