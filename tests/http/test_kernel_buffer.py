@@ -6,6 +6,8 @@ import socket
 from typing import Any
 from unittest import skipUnless
 
+from twisted.internet.testing import MemoryReactor
+
 from tests.http.connected import Case
 from tests.net.fake_pollers import Poller
 from tests.net.tls.chains import SERVER, identity
@@ -14,6 +16,7 @@ from txconsul.net.stream import SEND_BYTES_MAX, Stream
 from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.transport import TLSTransport
 from txconsul.system import IS_LINUX
+from txconsul.transports.twisted_network import _TCPConnection
 
 TCP_NOTSENT_LOWAT = 25
 
@@ -29,6 +32,12 @@ class KernelBufferTests(Case):
 
     def test_plain(self) -> None:
         self.assertEqual(self.limit_of(HTTPConnection(self.factory, "", "")), SEND_BYTES_MAX)
+
+    def test_twistedTransport(self) -> None:
+        protocol = HTTPConnection(self.factory, "", "")
+        with socket.socket() as ours:
+            protocol.makeConnection(_TCPConnection(ours, protocol, ("127.0.0.1", 1), None, 0, MemoryReactor()))
+            self.assertEqual(ours.getsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT), SEND_BYTES_MAX)
 
     def test_tls(self) -> None:
         options = server_options(identity(SERVER), verify_incoming=False)

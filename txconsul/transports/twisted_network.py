@@ -31,7 +31,7 @@ from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX, ReactorNetwork
-from txconsul.system.sockets import set_datagram_buffers
+from txconsul.system.sockets import limit_unsent_bytes, set_datagram_buffers
 
 
 class TwistedNetwork(ReactorNetwork):
@@ -119,6 +119,10 @@ class _TCPConnection(_Connection):
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         super().__init__(connected, *arguments)  # type: ignore[arg-type]
+
+    def limit_kernel_buffer(self, size: int) -> None:
+        """See L{txconsul.net.stream.limit_kernel_buffer}."""
+        limit_unsent_bytes(self.getHandle(), size)
 
     def getPeer(self) -> IAddress:
         return _unmap(super().getPeer())
