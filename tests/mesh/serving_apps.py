@@ -15,7 +15,8 @@ async def careless(scope, receive, send):
         await send({"type": "websocket.accept"})
         await send({"type": "websocket.send", "text": scope["scheme"]})
         await send({"type": "websocket.send", "bytes": bytes(PIECE_BYTES)})
-        await receive()
+        if scope["path"] != "/returns":
+            await receive()
         print("ended", scope["path"], flush=True)
         return
     await send({"type": "http.response.start", "status": 200})

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import signal
+import ssl
 
 import websocket
 
@@ -61,12 +63,17 @@ class ConnectionTests(MeshTestCase):
         self.assertEqual(connection.recv(1), b"")
 
     def check_denied_websocket(self):
-        """WebSockets get the scheme too. A deny ends them although their caller does not read."""
+        """WebSockets get the scheme. A deny ends them even if their caller does not read or their handler is done."""
+        websocket.create_connection("ws://web/returns", DEADLINE_SECONDS, socket=(unread := self.connect()))
+        self.process.wait_for("ended /returns")
         for scheme, header in (("ws", ["X-Forwarded-Proto: http"]), ("wss", [])):
             opened = websocket.create_connection("ws://web/ws", DEADLINE_SECONDS, socket=self.connect(), header=header)
             self.assertEqual(opened.recv(), scheme)
         self.cluster.write(Kind="service-intentions", Name="web", Sources=[{"Name": "shop", "Action": "deny"}])
         self.process.wait_for("ended /ws", times=2)
+        unread.suppress_ragged_eofs = True
+        with contextlib.suppress(ConnectionError, ssl.SSLError), unread.makefile("rb") as rest:
+            self.assertLess(len(rest.read()), PIECE_BYTES)
 
     def check_stop(self):
         """The server stops although a caller with an idle connection does not reply to close_notify."""

@@ -75,10 +75,17 @@ class GuardedApp:
         try:
             return await self.app(scope, receive, send)
         finally:
-            del self._sockets[connection]
-            if not self._sockets:
-                self._reviewing.cancel()
-                self._reviewing = None
+            self._forget_when_closed(connection)
+
+    def _forget_when_closed(self, connection: MeshConnection) -> None:
+        """Stop reviewing a WebSocket when its connection ends. Unread messages keep that open after the handler."""
+        if connection.is_open():
+            asyncio.get_running_loop().call_later(REVIEW_SECONDS, self._forget_when_closed, connection)
+            return
+        del self._sockets[connection]
+        if self._reviewing and not self._sockets:
+            self._reviewing.cancel()
+            self._reviewing = None
 
     async def _admit(self, connection: MeshConnection, scope: Message) -> tuple[ConnectedService, JudgedRequest, str]:
         """Return the caller, the judged request and the service's protocol. @raise TxconsulError: it is refused."""
@@ -129,8 +136,7 @@ class GuardedApp:
                 ):
                     if denial := await self._denial(peer, request, credentials, rules):
                         self._listener.warn(f"Closing a WebSocket of {peer.id}: {denial}")
-                        with suppress(AttributeError):  # from asyncio, if uvicorn has closed it twice already
-                            connection.transport.abort()
+                        connection.abort()
             await subscriber.change_of(state)
 
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
 from math import inf
+from socket import SHUT_RDWR, fromfd
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -53,8 +54,22 @@ class MeshConnection:
     """
 
     transport: asyncio.Transport
+    socket: Any
     peer: ConnectedService | None = None
     refusal = "the connection was not verified"
+
+    def is_open(self) -> bool:
+        """Return whether the socket is open. It is so after the transport's C{close}, until all is sent."""
+        return self.socket is not None and self.socket.fileno() >= 0
+
+    def abort(self) -> None:
+        """End the connection, and drop what is not sent."""
+        if self.is_open():
+            # A transport that was closed already may ignore the abort, or raise AttributeError.
+            with suppress(OSError), fromfd(self.socket.fileno(), self.socket.family, self.socket.type) as duplicate:
+                duplicate.shutdown(SHUT_RDWR)
+            with suppress(AttributeError):
+                self.transport.abort()
 
 
 class _PromptlyClosingTLS(ssl.SSLObject):
@@ -136,7 +151,7 @@ class MeshListener(ssl.SSLContext):
 
     def accept(self, connection: MeshConnection, transport: asyncio.Transport, open_connections: int) -> None:
         """Identify the other end of a connection after its handshake, or close the connection if there are too many."""
-        connection.transport = transport
+        connection.transport, connection.socket = transport, transport.get_extra_info("socket")
         try:
             credentials, _ = self.inbound.present()
             certificate = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
