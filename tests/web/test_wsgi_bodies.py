@@ -19,6 +19,7 @@ class BodyTests(SynchronousTestCase):
 
         def app(environ, start_response):
             bodies.append(environ["wsgi.input"].read() if environ.get("wsgi.input_terminated") else b"")
+            self.length = environ.get("CONTENT_LENGTH")
             start_response("200 OK", [])
             return []
 
@@ -32,6 +33,11 @@ class BodyTests(SynchronousTestCase):
     def test_complete(self):
         """The application may read to the end."""
         self.assertEqual(self.bodies_read({"type": "http.request", "body": b"two"}), [b"one,two"])
+
+    def test_length(self):
+        """The application is told the length, without which Django reads nothing."""
+        self.bodies_read({"type": "http.request", "body": b"two"})
+        self.assertEqual(self.length, "7")
 
     def test_interrupted(self):
         """The application does not get the beginning of a body as if it were all."""

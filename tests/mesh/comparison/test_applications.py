@@ -99,8 +99,9 @@ class RequestTests(ComparisonTestCase):
 
         def look(caller):
             connection = caller.send("POST /a/../%62?", *headers, body="1\r\na\r\n0\r\nX-Late: 1\r\n\r\n")
-            return compared_request(caller, read_response(connection).body)
+            return {"CONTENT_LENGTH": "1"} | compared_request(caller, read_response(connection).body)
 
+        self.assertListed("`CONTENT_LENGTH`")
         self.assertSame(look, HTTP1, SOCKETS)
 
     def test_schemeOfURL(self):
