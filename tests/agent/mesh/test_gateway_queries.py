@@ -204,3 +204,13 @@ class TokenTests(GatewaysTestCase):
         token = self.token(is_local=False)
         self.connect(token, 20).end()
         self.assertEqual(self.restart_without_servers(token).instances, {OLD})
+
+    def test_unreplicatedTokenInOtherRead(self) -> None:
+        """They also stay if dc3 refuses the token in another cached read, such as that of an upstream's instances."""
+        self.add(OLD)
+        self.cluster.wire.cuts = {(self.primary.name, self.far.name), (self.far.name, self.primary.name)}
+        token = self.token(is_local=False)
+        self.connect(token, 20).end()
+        refusal = self.client.ask("GET", "/v1/health/connect/db?dc=dc3&cached", None, {"X-Consul-Token": token})
+        self.assertIn("ACL not found", refusal.text)
+        self.assertEqual(self.restart_without_servers(token).instances, {OLD})

@@ -111,7 +111,7 @@ class EntryStorage:
         error = failure.value
         if is_refusal(error, entry):
             cancel(self._loading.get(entry))
-            deleted = self.responses.delete(key, is_token_gone=ACLNotFound.text in str(error))
+            deleted = self.responses.delete(key, entry.request[1], is_token_unknown=ACLNotFound.text in str(error))
             return deleted.addCallback(lambda _: failure)
         if entry.fetch and not entry.index and entry not in self._loading:  # a cancelled fetch may have stored one
             self.on_added(entry)

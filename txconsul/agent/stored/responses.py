@@ -271,17 +271,17 @@ class StoredResponses:
             del self._dns_items[oldest]
             self._items.delete(DNS, oldest)
 
-    def delete(self, key: ResponseKey, is_token_gone: bool) -> Deferred[None]:
+    def delete(self, key: ResponseKey, request: ReadRequest, is_token_unknown: bool) -> Deferred[None]:
         """
         Delete the stored response C{key} from disk, because a server has now refused its request.
 
         The agent must not act on the refusal before the returned Deferred fires.
 
-        @param is_token_gone: whether the request's ACL token no longer exists. If so, all its responses are deleted.
+        @param is_token_unknown: whether the server has not found the request's ACL token. If it is a server of this
+            datacenter, all responses for the token are deleted. Another datacenter may not have replicated it yet.
         """
         self._dropped.discard(key)
-        # Mesh gateways send this read to every datacenter, also to one that has not replicated their token.
-        is_token_gone = is_token_gone and key[0] != ui.service_dump.name
+        is_token_gone = is_token_unknown and request.datacenter in ("", self._datacenter)
         return self.delete_token(key[2]) if is_token_gone and key[2] else self._delete([item_key(key)])
 
     def delete_token(self, secret: str) -> Deferred[None]:
