@@ -1,22 +1,16 @@
 """
 Questions with mistakes in them, put to a whole DNS edge: a durable server, its catalog, UDP, TCP and a recursor that
 is not there, all in memory.
-
-    python -m tests.dns.fuzzing [--packets 100000] [--seed 1]
 """
 
 from __future__ import annotations
 
-import argparse
-import json
-import sys
 from collections.abc import Iterator
 from contextlib import nullcontext
 from random import Random
 from typing import Any
 
 from twisted.internet.testing import StringTransport
-from twisted.logger import globalLogPublisher
 
 from tests.agent.server.one_server import OneServer
 from tests.counting import at_most_lines
@@ -171,28 +165,3 @@ def attack(edge: Edge, rng: Random, packets: int, counted: int = 1) -> None:
                 edge.try_packet(packet, rng)
         except (AssertionError, Malformed) as error:
             raise AssertionError(f"packet {number}, {packet.hex()}: {error}") from error
-
-
-def main() -> int:
-    """Run it."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--packets", type=int, default=100_000)
-    parser.add_argument("--seed", type=int, default=1)
-    options = parser.parse_args()
-    mistakes: list[str] = []
-
-    def observe(event: Any) -> None:
-        if failure := event.get("log_failure"):
-            mistakes.append(failure.getTraceback())
-
-    globalLogPublisher.addObserver(observe)
-    edge = Edge()
-    attack(edge, Random(options.seed), options.packets)
-    print(f"{options.packets} packets over both transports: {json.dumps(edge.counts)}")
-    if mistakes:
-        print(f"{len(mistakes)} failures were logged; the first:\n{mistakes[0]}")
-    return 1 if mistakes else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

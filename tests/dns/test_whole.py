@@ -50,7 +50,7 @@ class MemoryTests(SynchronousTestCase):
     def test_mutated(self) -> None:
         """
         Thousands of questions with mistakes, over UDP and TCP, have one answer or none, and need little work;
-        C{python -m tests.dns.fuzzing} puts more of them.
+        C{tox -e fuzz -- dns} puts more of them.
         """
         edge = Edge()
         attack(edge, Random(6), 3000, counted=5)

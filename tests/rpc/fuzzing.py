@@ -1,17 +1,11 @@
 """
 Fuzz a server port: calls, frames of yamux and txconsul, snapshots, subscriptions and Raft messages with errors in their
 values, lengths and order are sent to a whole in-memory server.
-
-    python -m tests.rpc.fuzzing [--connections 20000] [--seed 1]
 """
 
 from __future__ import annotations
 
-import argparse
-import resource
 import struct
-import sys
-import time
 from collections import Counter, deque
 from collections.abc import Callable
 from random import Random
@@ -87,11 +81,6 @@ _SUBSCRIBE = "/subscribe.StateChangeSubscription/Subscribe"
 _PEER = RaftHeader("9a0b3e55-0000-4000-8000-000000000009", "10.0.0.9:8300")
 
 
-def memory() -> float:
-    """Return the peak memory in MB (VmHWM)."""
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-
-
 class _Attacker(Protocol):
     """Records whether the connection was closed."""
 
@@ -109,14 +98,12 @@ class Target:
     @ivar kinds: by name, functions that return the bytes of a connection.
     @ivar counts: the number of attacks by kind, and how often they ended the connection.
     @ivar faults: the server's logged exceptions.
-    @ivar restarts: how often a false leader stopped the server.
     """
 
     def __init__(self, random: Random) -> None:
         self.random = random
         self.counts: Counter[str] = Counter()
         self.faults: list[str] = []
-        self.restarts = 0
         #: Connections that stay open for a while; fewer than the limit for one address.
         self._lingering: deque[Any] = deque()
         self.log_lines = 0
@@ -352,8 +339,6 @@ class Target:
         self.cluster.advance(10.0)
         if server.failure is None and server.leads:
             return
-        self.restarts += 1
-        self.counts[f"gave up: {server.failure.getErrorMessage() if server.failure else 'does not lead'}"[:100]] += 1
         self.cluster = MemoryCluster(seed=self.random.randrange(1 << 30)).start()
 
     def _logged(self, event: Any) -> None:
@@ -363,32 +348,3 @@ class Target:
         failure = event.get("log_failure")
         if failure is not None:
             self.faults.append(failure.getTraceback(elideFrameworkCode=True))
-
-
-def main() -> int:
-    """Run the attack, and print its results. @return: the process's exit status."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--connections", type=int, default=20_000)
-    parser.add_argument("--seed", type=int, default=1)
-    options = parser.parse_args()
-    mistakes = 0
-    for raft in (False, True):
-        target = Target(Random(f"{options.seed} {raft}"))
-        target.attack(options.connections // 20, raft)  # fills caches before the measurement of memory
-        before, began = memory(), time.monotonic()
-        target.attack(options.connections, raft)
-        print(
-            f"{'with' if raft else 'without'} Raft: {options.connections} connections in "
-            f"{time.monotonic() - began:.0f} s: {len(target.faults)} mistakes, {target.restarts} restarts, "
-            f"{target.log_lines} warnings, VmHWM grew by {memory() - before:.1f} MB"
-        )
-        for name in sorted(target.counts):
-            print(f"  {name}: {target.counts[name]}")
-        for fault in dict.fromkeys(target.faults[:200]):
-            print(fault)
-        mistakes += len(target.faults)
-    return 1 if mistakes else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,4 +1,4 @@
-"""A short attack on a whole server; C{python -m tests.rpc.fuzzing} runs a longer one."""
+"""A short attack on a whole server; C{tox -e fuzz} runs a longer one."""
 
 from __future__ import annotations
 

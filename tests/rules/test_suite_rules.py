@@ -24,8 +24,6 @@ TIMED = {
     "tests/mutations/hunt.py": "durations for that program",
     "tests/real/namespaces/without_udp.py": "a program that prints durations",
     "tests/real/test_process.py": "a least duration of a blocking query, which a slow machine only exceeds",
-    "tests/rpc/fuzzing.py": "a program that prints durations",
-    "tests/swim/fuzzing.py": "a program that prints durations",
 }
 
 #: The modules that may read the real date in one line, and why. Tests with other processes may too, as the clocks of

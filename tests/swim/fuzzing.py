@@ -1,22 +1,13 @@
 """
 Fuzz a gossip pool: send packets and streams with errors in their fields, lengths and layers. They are encrypted with
 the pool's own keys, so that they reach every decoder.
-
-    python -m tests.swim.fuzzing [--packets 1000000] [--seed 1]
-
-When it is interrupted, it prints its results so far. Each seed gives other packets, so that a large number can be
-divided among several runs.
 """
 
 from __future__ import annotations
 
-import argparse
-import signal
-import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from inspect import isgeneratorfunction
 from random import Random
 from typing import Any
@@ -27,7 +18,6 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.error import ConnectionRefusedError
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
-from twisted.logger import LogLevel, globalLogPublisher
 
 from tests.swim.hostile import PEERS, TARGET, VSN, Attacker
 from txconsul.gossip.pool import GossipPool
@@ -153,7 +143,7 @@ class Target:
     """
     A node and its pool: eight members that respond to pings, but to nothing else.
 
-    @ivar longest: the size of the largest sent packet; C{packets}: the number of packets.
+    @ivar packets: the number of sent packets.
     """
 
     def __init__(self, random: Random, *, secret: bool) -> None:
@@ -174,7 +164,7 @@ class Target:
             random=Random(random.random()),
             entropy=random.randbytes,
         )
-        self.packets = self.longest = 0
+        self.packets = 0
         self._replies: list[bytes] = []
         self.pool.open()
         nodes = [
@@ -192,7 +182,6 @@ class Target:
 
     def _sent(self, data: bytes) -> None:
         self.packets += 1
-        self.longest = max(self.longest, len(data))
         if self.random.random() < 0.1:  # lost
             return
         try:
@@ -253,80 +242,20 @@ class Target:
         return sum(1 for one in self.pool.core.swim.members if one.state is MemberState.ALIVE)
 
 
-def attack(
-    targets: list[Target], packets: int, progress: Callable[[int, float], object] = lambda done, took: None
-) -> None:
+def attack(targets: list[Target], packets: int) -> None:
     """
     Send this many packets and streams to the targets in turn.
 
-    @param progress: called after each with its number and the CPU seconds that it took.
     @raise Exception: any exception of the target, with the number and the bytes in a note.
     """
     for number in range(packets):
         target = targets[number % len(targets)]
         is_stream = number % STREAMS == STREAMS - 1 or number % STREAMS == 0
         data = target.attacker.stream() if is_stream else target.attacker.packet()
-        began = time.process_time()
         try:
             (target.say if is_stream else target.packet)(data)
         except Exception as error:
             error.add_note(f"{'stream' if is_stream else 'packet'} {number}: {data[:3000].hex()}")
             raise
-        progress(number + 1, time.process_time() - began)
         if number // len(targets) % ASKING == 0:
             target.ask()
-
-
-def memory() -> float:
-    """Return the peak memory of this process in MB (VmHWM)."""
-    with open("/proc/self/status") as status:
-        return next(int(line.split()[1]) / 1024 for line in status if line.startswith("VmHWM"))
-
-
-def main() -> int:
-    """Run the command."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--packets", type=int, default=1_000_000)
-    parser.add_argument("--seed", type=int, default=1)
-    options = parser.parse_args()
-    mistakes: list[str] = []
-
-    def observe(event: Any) -> None:
-        if event.get("log_level") is LogLevel.critical:
-            mistakes.append(str(event.get("log_failure")))
-
-    globalLogPublisher.addObserver(observe)
-    random = Random(options.seed)
-    targets = [Target(random, secret=secret) for secret in (False, True)]
-    attack(targets, 1000)  # fills caches, so that the measurement of memory begins after that
-    before, began = memory(), time.monotonic()
-    done, slowest = 0, 0.0
-
-    def progress(number: int, took: float) -> None:
-        nonlocal done, slowest
-        done, slowest = number, max(slowest, took)
-        if done % 100_000 == 0:
-            print(f"{done} in {time.monotonic() - began:.0f} s, VmHWM +{memory() - before:.1f} MB", flush=True)
-
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with census() as counts, suppress(KeyboardInterrupt):
-        attack(targets, options.packets, progress)
-    for name in sorted(counts):
-        print(f"  {name}: {counts[name]}")
-    for target in targets:
-        core = target.pool.core
-        print(
-            f"  knows {len(core.swim.members)} members, {target.alive} alive, {len(core.members)} of Serf's; ", end=""
-        )
-        print(f"sent {target.packets} packets, at most {target.longest} bytes long")
-    print(
-        f"{done} packets and streams in {time.monotonic() - began:.0f} s: {len(mistakes)} mistakes, "
-        f"the slowest took {slowest * 1000:.1f} ms, VmHWM grew by {memory() - before:.1f} MB"
-    )
-    for mistake in mistakes[:10]:
-        print(mistake)
-    return 1 if mistakes else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
