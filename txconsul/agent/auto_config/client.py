@@ -148,12 +148,14 @@ class AutoConfigRequest:
         self._worker = worker
         self._known_servers = known_servers
         self._tokens = tokens
+        self._is_first = True
 
     async def servers(self) -> list[str]:
         configuration, network = self._current(), self._network
         entries = configuration.auto_config.server_addresses
+        is_first, self._is_first = self._is_first, False
         configured = await resolve_entries(
-            entries, configuration, network, program_starter(network.clock), keep_ports=True
+            entries, configuration, network, program_starter(network.clock), keep_ports=True, skip_slow=is_first
         )
         return list(dict.fromkeys([*self._known_servers(), *configured]))
 

@@ -52,30 +52,31 @@ class EntryLookups:
         self._timer: IDelayedCall | None = None
         self._joining: Deferred[None] | None = None
         self._joined: list[str] = []
+        self._lookups: list[Deferred[None]] = []
+        self._done: Deferred[list[str]] = Deferred(lambda _: self._end())
         self._is_over = False
         self.failed: list[str] = []
 
     def addresses(self) -> Deferred[list[str]]:
         """Return the addresses of all entries, when each lookup has ended. One that fails is logged."""
-        lookups = [
+        self._lookups = [
             self._find(entry).addCallbacks(partial(self._on_found, entry), partial(self._on_failure, entry))
             for entry in self._unfinished()
         ]
         self._check_later(CHECK_SECONDS)
+        DeferredList(self._lookups).addCallback(lambda _: self.finish())
+        return self._done
 
-        def end(_: object) -> None:
-            self._is_over = True
-            for pending in (self._timer, self._joining, *lookups):
-                cancel(pending)
+    def finish(self) -> None:
+        """Cancel the unfinished lookups, and let L{addresses} return the results of the others."""
+        if not self._is_over:
+            self._end()
+            self._done.callback(self._known())
 
-        def on_all_ended(_: object) -> None:
-            if not self._is_over:
-                end(None)
-                done.callback(self._known())
-
-        done: Deferred[list[str]] = Deferred(end)
-        DeferredList(lookups).addCallback(on_all_ended)
-        return done
+    def _end(self) -> None:
+        self._is_over = True
+        for pending in (self._timer, self._joining, *self._lookups):
+            cancel(pending)
 
     def _unfinished(self) -> list[str]:
         return [entry for entry, found in self._found.items() if found is None]

@@ -7,17 +7,18 @@ Source: Consul's "Agent configuration file reference". C{auto_encrypt} needs C{r
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from random import Random
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.doctor.warnings import AgentWarnings
-from txconsul.agent.joining.discovery import Discovery, is_discovered, redact_entry
+from txconsul.agent.joining.discovery import Discovery
+from txconsul.agent.joining.entry_lookups import EntryLookups
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.joining.server_search import AddressSource, ServerSearch, entry_source
 from txconsul.agent.pools.join_addresses import resolve
@@ -167,7 +168,13 @@ def _missing_in_wan(wan: GossipPool | None, configuration: AgentConfiguration) -
 
 
 async def resolve_entries(
-    entries: Iterable[str], configuration: AgentConfiguration, network: INetwork, start: Start, *, keep_ports: bool
+    entries: Sequence[str],
+    configuration: AgentConfiguration,
+    network: INetwork,
+    start: Start,
+    *,
+    keep_ports: bool,
+    skip_slow: bool = False,
 ) -> list[str]:
     """
     Return the RPC addresses of servers for entries like those of C{retry_join}. The default port is this agent's own
@@ -175,17 +182,23 @@ async def resolve_entries(
 
     @param start: starts programs; see L{Discovery}.
     @param keep_ports: False if the ports in the entries are those of gossip.
+    @param skip_slow: whether to give up a lookup after some seconds if other entries have addresses. Set it only for
+        a first attempt, since the slow entry may be the only one that leads to a server.
     """
+
+    def on_slow(known: list[str]) -> Deferred[int]:
+        if skip_slow:
+            lookups.finish()
+        return succeed(0)
+
     find = Discovery(network, start, configuration.plugins).find
+    lookups = EntryLookups(entries, find, on_slow, network.clock, on_hang=lambda error: None)
     addresses: dict[str, None] = {}
-    for entry in entries:
+    for text in await lookups.addresses():
         try:
-            for text in await find(entry) if is_discovered(entry) else [entry]:
-                host = text if keep_ports else parse(text, 0).host
-                for address, port in await resolve(network, host, configuration.ports.server):
-                    addresses[join_address(address, port)] = None
+            host = text if keep_ports else parse(text, 0).host
+            for address, port in await resolve(network, host, configuration.ports.server):
+                addresses[join_address(address, port)] = None
         except TxconsulError as error:
-            _log.warn(
-                "Cannot find the servers of an entry entry={entry}: {error}", entry=redact_entry(entry), error=error
-            )
+            _log.warn("Cannot find the servers of an entry entry={entry}: {error}", entry=text, error=error)
     return list(addresses)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import count
 from typing import TYPE_CHECKING
 
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator
@@ -43,13 +44,19 @@ def add_certificate(
     @param users: returns the parts that are reloaded for each new certificate.
     """
     configuration, tokens = basic.configuration, basic.tokens
+    start, attempts = local.check_environment.start, count()
 
     def known_servers() -> list[str]:
         return [server.address for server in cluster.routing.router.locals()]
 
     async def find_servers() -> list[str]:
         configured = await resolve_entries(
-            configuration.retry_join, configuration, basic.network, local.check_environment.start, keep_ports=False
+            configuration.retry_join,
+            configuration,
+            basic.network,
+            start,
+            keep_ports=False,
+            skip_slow=next(attempts) == 0,
         )
         return list(dict.fromkeys([*known_servers(), *configured]))
 
