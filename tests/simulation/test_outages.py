@@ -168,7 +168,7 @@ class MistakeTests(PlantedErrorCase):
         start = StoredItems.startService
 
         def without_limit(stored):
-            stored.max_age = 1e9
+            stored.limits.max_age = 1e9
             start(stored)
 
         self.patch(StoredItems, "startService", without_limit)

@@ -115,4 +115,4 @@ class StoredCertificate:
 
     def on_other_cluster(self, callback: Callable[[], object]) -> None:
         """Call back when the item was deleted with all others, since the servers are not those of before."""
-        self._stored.on_dropped(_KIND, lambda item: self._stored.age() <= self._stored.max_age and callback())
+        self._stored.on_dropped(_KIND, lambda item: not self._stored.limits.is_expired() and callback())

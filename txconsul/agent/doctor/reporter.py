@@ -319,7 +319,7 @@ class Reporter:
         stored, report = self._stored, replace(report, is_secured=self._configuration.is_secured)
         if not stored.in_use:
             return report
-        age, max_age = round(stored.age() * SECOND), round(stored.max_age * SECOND)
+        age, max_age = round(stored.age() * SECOND), round(stored.limits.max_age * SECOND)
         return replace(report, stored_items=stored.in_use, stored_age=age, stored_max_age=max_age)
 
     def _address_of(self, node: str) -> str:

@@ -72,7 +72,7 @@ class StoredLeaves:
     @property
     def is_too_old(self) -> bool:
         """Whether the last contact with a server was longer ago than the maximum age."""
-        return self._stored.age() > self._stored.max_age
+        return self._stored.limits.is_expired()
 
     def use(self, subject: Subject, signer: str, now: float) -> IssuedCert | None:
         """

@@ -97,7 +97,7 @@ class ClusterCheck(Service):
         self._check = in_background(self._run_check(), self._log, "Checking the cluster of the stored data failed")
 
     async def _run_check(self) -> None:
-        pause = min(CHECK_SECONDS, self._stored.max_age / 10)
+        pause = min(CHECK_SECONDS, self._stored.limits.max_age / 10)
         if not self._server_ids():
             self._stored.drop_expired()
         elif (roots := await self._read_roots()) is None:

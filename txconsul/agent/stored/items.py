@@ -1,10 +1,7 @@
 """
 The items that a client agent stores in its data directory: certificates, permissions and cached responses.
 
-All of them are also in memory, as bytes, so only changes wait for the disk. docs/internals/caching.md has the rules.
-
-An item ages from its last confirmation. Its file has that time, and the note of the contact has later ones. The note
-names versions of items, so it gives no time to a file that was deleted or replaced, and is put back.
+All of them are also in memory, as bytes, so only changes wait for the disk. L{UseLimits} says which may be used.
 """
 
 from __future__ import annotations
@@ -24,6 +21,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.stored.files import CacheDirectory, DirectoryContent, FileContent, decode_value, file_name
 from txconsul.agent.stored.item_records import ClusterMarks, ContactNote, StoredItem, loaded_item, version_of
 from txconsul.agent.stored.lazy_writes import LazyWrites
+from txconsul.agent.stored.use_limits import UseLimits
 from txconsul.agent.stored.write_queue import StoredFileQueue
 from txconsul.driver import Alarm
 from txconsul.metrics.jobs import Job
@@ -34,17 +32,11 @@ from txconsul.steps import Steps
 
 #: Seconds between two notes of the contact with a server.
 CONTACT_SECONDS = 3600.0
-#: Seconds that the clock may be before the last contact. Beyond that, the age of the items is unknown.
-CLOCK_ERROR_SECONDS = 600.0
 #: Seconds that the start waits for the files, and that the stop waits for the last writes.
 LOAD_SECONDS, STOP_SECONDS = 10.0, 3.0
-#: The most IDs of servers that are noted.
-SERVERS_MAX = 64
 #: The most bytes of all items together.
 BYTES_MAX = 128 << 20
 
-#: The owner of items whose native service has deregistered itself. No service has this ID.
-_RESTARTING = ""
 _CONTACT = "contact"
 _CONTACT_FILE = file_name(_CONTACT, "")
 
@@ -64,6 +56,7 @@ class StoredItems(Service):
     @ivar is_enabled: if false, nothing is stored, and existing files are deleted at the start.
     @ivar loaded: whether the files have been read.
     @ivar had_files: whether an earlier run has left files, usable or not.
+    @ivar limits: knows the age of the items, and which of them must be dropped.
     @ivar started_at: when the service started, by the reactor's clock.
     @ivar has_contact: whether a server has responded since the start.
     @ivar on_services_removed: called after the items of deregistered services were deleted.
@@ -96,7 +89,8 @@ class StoredItems(Service):
         self.is_enabled = is_enabled and directory is not None
         self.had_files = False
         self.loaded = not self.is_enabled
-        self.max_age = max_age
+        self.limits = UseLimits(clock, now_utc, datacenter, node_id, max_age)
+        self.age = self.limits.age
         self.started_at = clock.seconds()
         self.has_contact = False
         self.on_services_removed: list[Callable[[], object]] = []
@@ -119,11 +113,8 @@ class StoredItems(Service):
         self._changed_before_load: set[str] = set()
         self._lazy: LazyWrites[StoredItem] = LazyWrites(clock, self._items.__contains__, self._write_encoded)
         self._is_registered: Callable[[str], bool] | None = None
-        #: The owners that are not registered, but keep their items until the next contact with a server.
-        self._restarting = {_RESTARTING}
-        self._cluster: ClusterMarks | None = None
-        #: The last contact with a server: by the time of day, by the reactor's clock, and as the disk has it.
-        self._contact_utc, self._contact_at, self._noted_utc = -inf, -inf, -inf
+        #: The time of the last contact with a server, as the disk has it.
+        self._noted_utc = -inf
         self._load_alarm = Alarm(clock, self._on_slow_load)
         self._age_alarm = Alarm(clock, self.drop_expired)
         self._owner_alarm = Alarm(clock, self._delete_ownerless)
@@ -133,7 +124,7 @@ class StoredItems(Service):
         """
         Return a list with the background job that writes cached items to disk; empty while there is nothing to write.
         """
-        return [self._job] if self._items or self._cluster is not None else []
+        return [self._job] if self._items or self.limits.cluster is not None else []
 
     def __len__(self) -> int:
         return len(self._items)
@@ -155,11 +146,11 @@ class StoredItems(Service):
         Return the stored item for C{kind} and C{key}. Return None if it is missing, or older than the maximum age.
         """
         item = self._items.get(file_name(kind, key)) if self._items else None
-        return item if item is not None and self.age(item) <= self.max_age else None
+        return item if item is not None and not self.limits.is_expired(item) else None
 
     def items(self, kind: str) -> list[StoredItem]:
         """Return the stored items of a kind that are not older than the maximum age."""
-        return [item for item in self._items.values() if item.kind == kind and self.age(item) <= self.max_age]
+        return [item for item in self._items.values() if item.kind == kind and not self.limits.is_expired(item)]
 
     def keys(self, kind: str) -> list[str]:
         """Return the keys of all stored items of a kind, including the items that wait to be written."""
@@ -171,17 +162,7 @@ class StoredItems(Service):
         Return the interval, in seconds, at which the agent writes the time of its last contact with a server to the
         disk.
         """
-        return min(CONTACT_SECONDS, self.max_age / 10)
-
-    def age(self, item: StoredItem | None = None) -> float:
-        """
-        Return the age of the data cached on disk: the seconds since the agent's last contact with a server.
-
-        @param item: an item whose own age is wanted. If it is outdated, it ages from its last confirmation by a server.
-        """
-        now = self._now_utc()
-        age = max(self._clock.seconds() - self._contact_at, now - self._contact_utc)
-        return age if item is None or item.outdated_since is None else max(age, now - item.outdated_since)
+        return min(CONTACT_SECONDS, self.limits.max_age / 10)
 
     def on_dropped(self, kind: str, callback: Callable[[StoredItem], object]) -> None:
         """
@@ -231,7 +212,7 @@ class StoredItems(Service):
                 "used",
                 "Running on stored data until a server replaces it: last_contact={age}s ago max_age={max_age}s",
                 age=round(self.age()),
-                max_age=round(self.max_age),
+                max_age=round(self.limits.max_age),
             )
         elif before and not self._in_use:
             self._throttled.info("used", "No longer running on stored data")
@@ -330,7 +311,7 @@ class StoredItems(Service):
         """
         for item in self._versions(file_name(kind, key)):
             if item.outdated_since is None:
-                item.outdated_since = self._contact_utc
+                item.outdated_since = self.limits.contact_utc
 
     def keep_confirmed(self, kind: str, key: str) -> None:
         """
@@ -343,7 +324,7 @@ class StoredItems(Service):
             item.outdated_since = None
 
     def _confirmed_at(self, item: StoredItem) -> float:
-        return self._contact_utc if item.outdated_since is None else item.outdated_since
+        return self.limits.contact_utc if item.outdated_since is None else item.outdated_since
 
     def _new_version(self, name: str) -> bytes:
         self._versions_made += 1
@@ -382,20 +363,20 @@ class StoredItems(Service):
         return item is not None
 
     def _content_of(self, name: str) -> FileContent | None:
-        if name == _CONTACT_FILE and self._cluster is not None:
+        contact = self.limits.contact_utc
+        if name == _CONTACT_FILE and self.limits.cluster is not None:
             outdated = {name: item.outdated_since for name, item in self._items.items() if item.outdated_since}
             confirmed = {item.version: self._confirmed_at(item) for item in self._items.values()}
-            data = msgspec.msgpack.encode(ContactNote(self._cluster, outdated, confirmed))
-            return FileContent(_CONTACT, "", data, (), self._datacenter, self._contact_utc, node_id=self._node_id)
+            data = msgspec.msgpack.encode(ContactNote(self.limits.cluster, outdated, confirmed))
+            return FileContent(_CONTACT, "", data, (), self._datacenter, contact, node_id=self._node_id)
         item = self._items.get(name)
         if item is None:
             return None
-        owners, contact = tuple(sorted(item.owners)), self._contact_utc
         return FileContent(
             item.kind,
             item.key,
             item.data,
-            owners,
+            tuple(sorted(item.owners)),
             self._datacenter,
             contact,
             confirmed=self._confirmed_at(item),
@@ -409,7 +390,7 @@ class StoredItems(Service):
             self._queue.write(name)
         return is_changed
 
-    # ---- the limits of their use ----
+    # ---- events that may drop items ----
 
     def note_contact(self) -> None:
         """
@@ -418,19 +399,15 @@ class StoredItems(Service):
         """
         if not self.is_enabled or not self.running:
             return
-        if self._restarting:
-            self._restarting.clear()
+        if self.limits.end_restarts():
             self._owner_alarm.start(0.0)
-        self.has_contact, is_late = True, self.max_age < self.age() < inf
-        before, self._contact_utc, self._contact_at = self._contact_utc, self._now_utc(), self._clock.seconds()
-        if self._queue is not None and self._contact_utc < before - CLOCK_ERROR_SECONDS:
-            # The clock was corrected, and the next start would refuse the times in the files.
-            for name, item in self._items.items():
-                if item.outdated_since is not None:
-                    item.outdated_since -= before - self._contact_utc
+        self.has_contact, is_late = True, self.limits.max_age < self.age() < inf
+        has_new_times = self.limits.note_contact(self._items.values())
+        if has_new_times and self._queue is not None:
+            for name in self._items:
                 self._queue.write(name)
-        self._age_alarm.start(self.max_age + 0.001)
-        if self._items and abs(self._contact_utc - self._noted_utc) >= self.note_seconds:
+        self._age_alarm.start(self.limits.max_age + 0.001)
+        if self._items and abs(self.limits.contact_utc - self._noted_utc) >= self.note_seconds:
             self._write_contact()
         for callback in self.on_late_contact if is_late else ():
             callback()
@@ -442,7 +419,8 @@ class StoredItems(Service):
         @param met_at: when the agent began to talk only to this cluster, by the reactor's clock. Items that arrived
             after that time are kept.
         """
-        known, self._cluster = self._cluster, cluster
+        known = self.limits.cluster
+        self.limits.note_cluster(cluster)
         if known is None:
             self._drop([item for item in self._items.values() if item.put_at == -inf], "its cluster is not known")
             self.on_first_cluster()
@@ -450,10 +428,7 @@ class StoredItems(Service):
             for item in [item for item in self._lazy if item.put_at < met_at]:
                 self._lazy.discard(file_name(item.kind, item.key))
             self._drop([item for item in self._items.values() if item.put_at < met_at], "it is of another cluster")
-        else:  # servers that are down now may be the first to return
-            servers = (*cluster.servers, *[id for id in known.servers if id not in cluster.servers])
-            self._cluster = ClusterMarks(cluster.roots, tuple(sorted(servers[:SERVERS_MAX])))
-        if known != self._cluster:
+        if known != self.limits.cluster:
             self._write_contact()
         self.note_contact()
         self.drop_expired()
@@ -462,7 +437,7 @@ class StoredItems(Service):
 
     def drop_expired(self) -> None:
         """Drop the items that are older than the maximum age."""
-        expired = [item for item in self._items.values() if self.age(item) > self.max_age]
+        expired = [item for item in self._items.values() if self.limits.is_expired(item)]
         self._drop(expired, "it is older than cache.persist_max_age")
 
     def follow_services(self, is_registered: Callable[[str], bool]) -> None:
@@ -479,32 +454,24 @@ class StoredItems(Service):
         """
         Schedule the deletion of the items that only deregistered services need. The deletion waits for the next turn of
         the reactor, because a service that is being replaced is registered again at once.
-
-        A native service deregisters at each restart of its program. Its items stay until a server responds, since
-        during an outage it could not get them again.
         """
         if self.running and self.is_enabled:
-            if service.connect.native:
-                self._restarting.add(service.id)
+            self.limits.note_removal(service)
             self._owner_alarm.start(0.0)
 
     def _delete_ownerless(self) -> None:
-        if (is_registered := self._is_registered) is not None:
-            restarting, self._restarting = self._restarting, set()
-            for item in [*self._items.values(), *self._lazy]:
-                if not item.owners or any(map(is_registered, item.owners)):
-                    continue
-                if item.owners & (restarting | self._restarting):
-                    self._restarting.add(_RESTARTING)
-                    self.set_owners(item.kind, item.key, [_RESTARTING])
+        if self._is_registered is not None:
+            for item, owners in self.limits.ownerless([*self._items.values(), *self._lazy], self._is_registered):
+                if owners:
+                    self.set_owners(item.kind, item.key, owners)
                 else:
                     self.delete(item.kind, item.key)
             for callback in self.on_services_removed:
                 callback()
 
     def _write_contact(self) -> None:
-        if self._cluster is not None and self._queue is not None:
-            self._noted_utc = self._contact_utc
+        if self.limits.cluster is not None and self._queue is not None:
+            self._noted_utc = self.limits.contact_utc
             self._queue.write(_CONTACT_FILE)
 
     def _drop(self, items: list[StoredItem], reason: str) -> None:
@@ -548,7 +515,7 @@ class StoredItems(Service):
                 self._warn_damaged(name, error)
             self._load(found.files)
         unused = [name for name in (*found.files, *found.errors) if name not in self._items]
-        if self._cluster is not None and _CONTACT_FILE in unused:
+        if self.limits.cluster is not None and _CONTACT_FILE in unused:
             unused.remove(_CONTACT_FILE)
         if unused:
             self._queue.write_now(*unused)
@@ -557,26 +524,17 @@ class StoredItems(Service):
     def _load(self, files: dict[str, FileContent]) -> None:
         if not files:
             return
-        contact = max(content.contact for content in files.values())
-        age = self._now_utc() - contact
-        if any(content.datacenter != self._datacenter for content in files.values()):
-            self._log.warn("Stored data is deleted, since it is of another datacenter")
-        elif any(content.node_id not in ("", self._node_id) for content in files.values()):
-            self._log.warn("Stored data is deleted, since an agent with another node ID has written it")
-        elif age < -CLOCK_ERROR_SECONDS:
-            self._log.warn("Stored data is deleted, since the clock went back by {age}s or more", age=round(-age))
-        elif age > self.max_age:
-            self._log.warn("Stored data is deleted, since it is older than cache.persist_max_age")
-        else:
-            self._noted_utc = contact
-            if self._contact_at == -inf:
-                self._contact_utc, self._contact_at = contact, self._clock.seconds() - max(age, 0.0)
-                self._age_alarm.set(self._contact_at + self.max_age + 0.001)
-            note, noted_at = self._read_note(files.get(_CONTACT_FILE))
-            self._cluster = note.cluster
-            for name, file in files.items():
-                if name != _CONTACT_FILE and name not in self._changed_before_load:
-                    self._set(name, loaded_item(name, file, note, noted_at))
+        if reason := self.limits.refusal(files.values()):
+            self._log.warn("Stored data is deleted, since {reason}", reason=reason)
+            return
+        self._noted_utc = max(content.contact for content in files.values())
+        if not self.has_contact:
+            self._age_alarm.set(self.limits.restore_contact(self._noted_utc) + 0.001)
+        note, noted_at = self._read_note(files.get(_CONTACT_FILE))
+        self.limits.cluster = note.cluster
+        for name, file in files.items():
+            if name != _CONTACT_FILE and name not in self._changed_before_load:
+                self._set(name, loaded_item(name, file, note, noted_at))
 
     def _read_note(self, file: FileContent | None) -> tuple[ContactNote, float]:
         """Return the note of the last contact, and the time of that."""
