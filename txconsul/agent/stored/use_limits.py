@@ -37,6 +37,7 @@ class UseLimits:
     def __init__(
         self, clock: IReactorTime, now_utc: Callable[[], float], datacenter: str, node_id: str, max_age: float
     ) -> None:
+        """Begin without a contact and without a cluster. C{max_age} is in seconds."""
         self.max_age = max_age
         self.contact_utc = self._contact_at = -inf  # the second is by the reactor's clock
         self.cluster: ClusterMarks | None = None
