@@ -81,7 +81,7 @@ class ClusterTests(BrowserTestCase):
         self.click("Overview")
         self.log_in()
         self.sees("2 failing services", "<b>db", "2 of 5 healthy", "2 failing, 1 in maintenance", "moving")
-        self.sees("No server can fail", "Not configured", "3 of 5 passing")
+        self.sees("A server failure would cause an outage", "Not configured", "3 of 5 passing")
         self.click("Key/Value")
         self.comes(lambda: self.marks().get("Services"), "critical, 2 problems")
         self.register("web")

@@ -77,6 +77,7 @@ class OutageTests(WindowTestCase):
     def test_faults(self) -> None:
         """The overview and the sidebar name each fault, and the marks go when it is repaired."""
         self.shows(lambda view: view.is_healthy, "healthy")
+        self.sees("Survives the failure of 1 server")
         dead_server = outages.kill_server(self.datacenter)
         repaired = self.independent_faults()  # meanwhile gossip and autopilot take their time with the dead server
         self.paused_agent()
@@ -100,7 +101,7 @@ class OutageTests(WindowTestCase):
     def removed_server(self, fault: Fault) -> None:
         """The dead server is not forgotten after autopilot has removed it."""
         self.assertNamed(fault)
-        self.sees("dc1 needs attention now", "No server can fail", "txconsul force-leave server")
+        self.sees("dc1 needs attention now", "A server failure would cause an outage", "txconsul force-leave server")
         self.sees("1 failed server removed")
         self.click("Servers")
         self.sees("removed", "Force leave…", "A quorum needs 2")

@@ -217,7 +217,7 @@ def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str
     cause = f"{kind} {server.name} has failed and was removed. Its address was {server.address}."
     if voters:
         cause += " 1 voting server remains" if voters == 1 else f" {voters} voting servers remain"
-        cause += ", and the cluster cannot lose another one." if severity == CRITICAL else "."
+        cause += "; the next failure would cause an outage." if severity == CRITICAL else "."
     return Finding(
         problem="removed-server",
         title=f"{kind} {server.name} has failed and was removed",
@@ -254,7 +254,7 @@ def _check_gossip(examination: Examination, servers: Sequence[ServerSummary]) ->
 
 
 def _check_two_voters(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
-    """Report a group of two voters: it cannot lose one. A single voter is a choice; two are left by a failure."""
+    """Report a group of two voters, which needs both. A single voter is a choice; two are left by a failure."""
     voters = voters_of(servers)
     waiting = [server.name for server in servers if server.role in (NON_VOTER, STANDBY)]
     if len(voters) == 2 and best_report(examination).leader:

@@ -23,7 +23,7 @@ export function Condition({ server, leader }) {
 function toleranceOf({ Leader: leader, FailureTolerance: spare }) {
   if (typeof spare !== "number") return "Tolerance not known";
   if (!leader) return "No leader";
-  return spare ? `${plural(spare, "server")} can fail` : "No server can fail";
+  return spare ? `Survives the failure of ${plural(spare, "server")}` : "A server failure would cause an outage";
 }
 
 // unknown: what to say if the diagnosis has no servers.
