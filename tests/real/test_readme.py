@@ -1,13 +1,24 @@
-"""README's examples of a transport and of the mesh."""
+"""README's examples of two datacenters and of the mesh."""
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
+import shutil
+import subprocess
 import sys
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
 
-from tests.real.pages import blocks, match_output
-from tests.real.process import ROOT, TWIST, ProcessTestCase, environment
+from twisted.trial.unittest import SkipTest, SynchronousTestCase
+
+from tests.real.isolation import ISOLATED
+from tests.real.namespaces.network import skip_reason
+from tests.real.pages import blocks, match_output, steps
+from tests.real.process import ROOT, TWIST, ProcessTestCase, environment, until
+from tests.waiting import DEADLINE_SECONDS
 
 _CALLER = """
 import sys
@@ -23,6 +34,9 @@ async def main(reactor):
 
 react(main)
 """
+#: A test must not change its Python environment, so the package goes on the path. C{.ci/example} installs it.
+_PIP = 'pip() { PYTHONPATH="$PYTHONPATH:$(realpath "$2")"; }'
+_STATUS = "The command's exit status: "
 
 
 def section(heading: str) -> str:
@@ -30,23 +44,8 @@ def section(heading: str) -> str:
     return (ROOT / "README.md").read_text("utf-8").partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
 
 
-class ReadmeTests(ProcessTestCase):
-    """The examples run as shown, but at the test's own addresses."""
-
-    def test_transport(self) -> None:
-        """The flag selects the plugin, which logs the line that is shown."""
-        text = section("Swap in a transport")
-        plugins = self.directory / "twisted" / "plugins"
-        plugins.mkdir(parents=True)
-        (plugins / "verbose.py").write_text(text.partition("```python\n")[2].partition("```")[0])
-        ((command, shown),) = blocks(text)
-        arguments = shlex.split(command.removeprefix("$ PYTHONPATH=. twist "))
-        env = {"PYTHONPATH": f".:{environment()['PYTHONPATH']}"}
-        # Twisted reads the path at its import, so this process cannot be forked from a loaded one.
-        twist = (sys.executable, "-P", "-m", "twisted")
-        server = self.run_program(*twist, *arguments, "-config-file", self.configuration(), env=env)
-        self.wait_until_it_serves(server)
-        self.assertTrue(match_output(["...", shown, "..."], server.lines), server.output)
+class MeshTests(ProcessTestCase):
+    """The example runs as shown, but at the test's own addresses."""
 
     def test_mesh(self) -> None:
         """The client's endpoint gets a file from the server's endpoint."""
@@ -62,3 +61,80 @@ class ReadmeTests(ProcessTestCase):
         (endpoint,) = re.findall(r"`(mesh:\S+)`", text)
         caller = self.run_program(sys.executable, "-c", _CALLER, endpoint, env=env)
         self.assertEqual((caller.wait(), caller.lines[-1]), (0, "hello"), caller.output)
+
+
+class DatacentersTests(SynchronousTestCase):
+    """The commands run word for word in one shell. It has a network namespace, so README's ports are free."""
+
+    def setUp(self) -> None:
+        """Start the shell beside a copy of the examples. All its programs end with it."""
+        if reason := skip_reason("bash", "curl") or (None if find_spec("autobahn") else "autobahn is not installed"):
+            raise SkipTest(reason)
+        self.directory = Path(self.mktemp()).absolute()
+        shutil.copytree(ROOT / "examples", self.directory / "examples", ignore=shutil.ignore_patterns("data"))
+        shell = subprocess.Popen(
+            [*ISOLATED, "timeout", "-sKILL", str(3 * DEADLINE_SECONDS), "bash"],
+            cwd=self.directory,
+            env=environment(PATH=f"{Path(sys.executable).parent}:{environment()['PATH']}"),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+        self.shell = self.enterContext(shell)
+        self.addCleanup(shell.kill)
+        self.lines: list[str] = []
+        self.check(_PIP)
+
+    def succeeds(self, command: str, shown: list[str]) -> bool:
+        """Run a command, and keep its output in C{lines}. Return whether it succeeds and writes what is shown."""
+        print(f'{command}\nprintf "\\n{_STATUS}$?\\n"', file=self.shell.stdin, flush=True)
+        self.lines = []
+        for line in filter(None, map(str.rstrip, self.shell.stdout)):
+            if line.startswith(_STATUS):
+                return line == f"{_STATUS}0" and match_output(shown, self.lines) is not None
+            self.lines.append(line)
+        raise AssertionError(f"the shell has ended at {self.complaint(command)}")
+
+    def complaint(self, command: str) -> str:
+        """Return the last command with its output, and the ends of the agents' logs."""
+        logs = self.directory.glob("examples/local/*.log")
+        return "\n".join([command, *self.lines, *(log.read_text()[-2000:] for log in logs)])
+
+    def check(self, command: str, *shown: str) -> None:
+        """Require that a command writes what is shown. After C{sleep}, it is repeated until it does."""
+        if later := re.fullmatch(r"sleep \d+; (.*)", command):
+            until(partial(self.succeeds, later[1], list(shown)), partial(self.complaint, command))
+        elif not self.succeeds(command, list(shown)):
+            self.fail(self.complaint(command))
+
+    def follow(self, heading: str) -> list[str]:
+        """Run the commands below a heading, and return their output."""
+        (block,) = blocks(section(heading))
+        output = []
+        for command, shown in steps(block):
+            self.check(command.removeprefix("$ "), *shown)
+            output += self.lines
+        return output
+
+    def assertProtected(self, transport: str) -> None:
+        """The server of dc1 has this transport on the WAN, a gossip key there, and mutual TLS for RPC."""
+        self.check("txconsul info | grep -o 'wan = .*'", f"wan = {transport}")
+        self.check('curl -sS --oauth2-bearer "$(cat $CONSUL_HTTP_TOKEN_FILE)" $CONSUL_HTTP_ADDR/v1/agent/self', "{...")
+        agent = json.loads(self.lines[0])
+        self.assertEqual(agent["Stats"]["serf_wan"]["encrypted"], "true")
+        for setting in ("VerifyIncoming", "VerifyOutgoing", "VerifyServerHostname"):
+            self.assertIs(agent["DebugConfig"]["TLS"]["InternalRPC"][setting], True, setting)
+
+    def test_besideFirstServer(self) -> None:
+        """The three sections work while the first server runs, and the shell reaches that server again afterwards."""
+        self.check("twist txconsul --server --dc dc1 >first.log &")
+        self.check("sleep 1; txconsul kv put greeting hello", "Success!...")
+        self.follow("Join two datacenters over TLS")
+        self.assertProtected("tls")
+        self.follow("Swap in a transport")
+        self.assertProtected("websocket")
+        output = self.follow("Keep a certificate without servers")
+        with_servers, without_servers = (line for line in output if "SerialNumber" in line)
+        self.assertEqual(without_servers, with_servers)
+        self.check("txconsul kv get greeting", "hello")
