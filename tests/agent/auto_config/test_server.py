@@ -197,6 +197,7 @@ class ServerTests(DatacenterTestCase):
             (secondary, "requires local token usage"),
         ]:
             self.server.kill()
+            self.server.rebuild(self.server.node_id)  # a former primary would keep its own tokens
             self.server.configuration = usual | settings
             self.server.start()
             self.cluster.advance(10)

@@ -118,7 +118,7 @@ class ReportTests(SynchronousTestCase):
             (reporter, "_find_obstacle _ping_again _flapping _not_run _entrances _unseen _warnings_of_intentions"),
             (reporter._disk_usage, "measure"),
             (reporter._load, "wait_for_shortage"),
-            (reporter._datacenters, "links"),
+            (reporter._datacenters, "links same_named"),
             (reporter.links, "measure"),
             (reporter.outcomes, "run"),
             (reporter.ports, "closed_ports"),
