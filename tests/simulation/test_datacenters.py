@@ -122,6 +122,7 @@ class MistakeTests(PlantedErrorCase):
         """Links that wait too long before a ping."""
         self.patch(silence, "QUIET_SECONDS", 3.0)
         self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
+        self.patch(silence, "QUIET_SECONDS", 5.0)  # with 3 s, few requests exceed the limit of this rule
         self.assertFinds("silent_servers_are_avoided", [RemoteClient], fault="silent_server", servers=3)
 
     @planted_error
