@@ -287,7 +287,8 @@ async def _sidecars(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
         operations = []
         for at in range(number * SIDECARS, (number + 1) * SIDECARS):
             node, id = at % cluster.nodes, f"sidecar{at}"
-            operations.append({"Service": {"Verb": "set", "Node": f"host{node}", "Service": {**service, "ID": id}}})
+            registration = {"Node": f"host{node}", "SkipNodeUpdate": True, "Service": {**service, "ID": id}}
+            await api.request("PUT", "catalog/register", registration)  # Consul's transactions drop upstreams
             operations.append(set_check(node, id))
         await api.request("PUT", "txn", operations)
 
