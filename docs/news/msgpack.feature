@@ -1,1 +1,0 @@
-The first cached read of a service's health costs less, since subscriptions between txconsul's agents carry msgpack.
