@@ -82,6 +82,13 @@ class FramingTests(SynchronousTestCase):
         self.send(_Member(self.wire, "10.0.1.2", advertised=ADVERTISED))
         self.assertEqual(self.receiver.packets, [(b"ping", ("10.0.1.2", 80))])
 
+    def test_errorInReceiver(self) -> None:
+        """An error in the receiver is logged, and the connection stays open."""
+        self.receiver.datagramReceived = Mock(side_effect=KeyError)
+        self.send(self.sender)
+        level = self.receiver.metrics.level("memberlist.framed.connections", network="wan", direction="incoming")
+        self.assertEqual((len(self.flushLoggedErrors(KeyError)), level.value), (1, 1))
+
     def test_notSecure(self) -> None:
         """It is no secure network, even over one."""
         alsoProvides(self.sender.below, ISecureNetwork)

@@ -214,8 +214,10 @@ class PacketPort:
             return
         self._last_sender, self._last_waited, self._last_arrived_at = sender, waited, arrived_at
         self._last_delivered_at = self._link.clock.seconds()
-        with _log.failuresHandled("unhandled error while receiving a packet"):
+        try:
             self._receiver.datagramReceived(data, sender)
+        except Exception:
+            _log.failure("unhandled error while receiving a packet")
 
     def _on_refused(self, address: Address) -> None:
         if address == self._remote:
