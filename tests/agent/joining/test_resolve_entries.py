@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from weakref import ref
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
@@ -12,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.destination_worker import CHECK_SECONDS
 from txconsul.agent.joining.discovery import Discovery
+from txconsul.agent.joining.entry_lookups import EntryLookups
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 
 
@@ -56,3 +58,10 @@ class ResolveEntriesTests(SynchronousTestCase):
         found.cancel()
         self.failureResultOf(found, CancelledError)
         self.assertEqual((self.asked["provider=a"].called, self.clock.getDelayedCalls()), (True, []))
+
+    def test_freed(self) -> None:
+        """The lookups leave no reference cycle, which a server might never free."""
+        started, addresses = [], EntryLookups.addresses
+        self.patch(EntryLookups, "addresses", lambda lookups: started.append(ref(lookups)) or addresses(lookups))
+        self.successResultOf(self.resolve("10.0.0.2"))
+        self.assertEqual([lookups() for lookups in started], [None])

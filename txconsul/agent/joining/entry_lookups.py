@@ -38,13 +38,14 @@ class EntryLookups:
         self,
         entries: Sequence[str],
         find: Callable[[str], Deferred[list[str]]],
-        join: Callable[[list[str]], Deferred[int]],
+        join: Callable[[list[str]], Deferred[int]] | None,
         clock: IReactorTime,
         on_hang: Callable[[str], object],
     ) -> None:
         """
         Prepare the lookups of one attempt.
 
+        @param join: gets the addresses found so far. With None, they are the result, and slow lookups are cancelled.
         @param on_hang: called with an error that names a lookup which has taken L{HANG_SECONDS}.
         """
         self._find, self._join, self._clock, self._on_hang = find, join, clock, on_hang
@@ -64,10 +65,10 @@ class EntryLookups:
             for entry in self._unfinished()
         ]
         self._check_later(CHECK_SECONDS)
-        DeferredList(self._lookups).addCallback(lambda _: self.finish())
+        DeferredList(self._lookups).addCallback(lambda _: self._finish())
         return self._done
 
-    def finish(self) -> None:
+    def _finish(self) -> None:
         """Cancel the unfinished lookups, and let L{addresses} return the results of the others."""
         if not self._is_over:
             self._end()
@@ -110,7 +111,11 @@ class EntryLookups:
         for entry in self._unfinished() if waited == HANG_SECONDS else ():
             _log.warn("The lookup of an entry hangs entry={entry}: {error}", entry=redact_entry(entry), error=HANGS)
             self._on_hang(f"{source_of(entry)}: {HANGS}")
-        if self._joining is None and (known := self._known()) != self._joined:
+        if self._joining is not None or (known := self._known()) == self._joined:
+            return
+        if self._join is None:
+            self._finish()
+        else:
             self._joining = joining = self._join(known).addCallbacks(partial(self._on_joined, known), lambda _: None)
             joining.addCallback(self._on_join_ended)
 

@@ -185,14 +185,9 @@ async def resolve_entries(
     @param skip_slow: whether to give up a lookup after some seconds if other entries have addresses. Set it only for
         a first attempt, since the slow entry may be the only one that leads to a server.
     """
-
-    def on_slow(known: list[str]) -> Deferred[int]:
-        if skip_slow:
-            lookups.finish()
-        return succeed(0)
-
     find = Discovery(network, start, configuration.plugins).find
-    lookups = EntryLookups(entries, find, on_slow, network.clock, on_hang=lambda error: None)
+    join = None if skip_slow else lambda known: succeed(0)
+    lookups = EntryLookups(entries, find, join, network.clock, on_hang=lambda error: None)
     addresses: dict[str, None] = {}
     for text in await lookups.addresses():
         try:
