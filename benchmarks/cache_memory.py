@@ -5,6 +5,9 @@ The memory of a client agent under reads that vary so much that they fill its ca
 
 The loads follow each other in one agent, and the last one mixes them all. Prints the agent's resident memory after
 each, its peak, and what the caches report. The exit status is 3 if the peak is above 200 MB.
+
+After that, 32 connections write and read values of 500 KB, and one lists them all. No cache limits that memory, so it
+does not count for the exit status. With `--requests 0`, the caches are still empty then.
 """
 
 from __future__ import annotations
@@ -33,6 +36,8 @@ SERVICES, BIG_SERVICE, TOKENS = 2000, 300, 1500
 #: Keys with a large value, and its bytes.
 LARGE_KEYS, LARGE_BYTES = 40, 200_000
 CONNECTIONS = 4
+#: For the transfers at the end: the connections, the keys of each, and the bytes of a value.
+TRANSFER_CONNECTIONS, TRANSFER_KEYS, TRANSFER_BYTES = 32, 2, 500_000
 
 #: Makes the request with a number: a path after C{/v1/} with headers, or a DNS name with None.
 Load = Callable[[int], tuple[str, dict[str, str] | None]]
@@ -140,6 +145,22 @@ class Setup:
                 if response.status != 200:
                     raise RequestFailed(f"{name[:100]}: {response.status} {body[:200]!r}")
 
+    def transfer_values(self) -> int:
+        """Write and read large values on many connections at once, and list them. Return the number of requests."""
+        rounds = 10
+
+        def transfer(number: int) -> None:
+            with closing(Connection(self.client.host, None, self._token, timeout=120)) as api:
+                for round in range(rounds):
+                    path = f"/v1/kv/transfer/{number}/{round % TRANSFER_KEYS}"
+                    api.send("PUT", path, bytes([round]) * TRANSFER_BYTES)
+                    api.send("GET", path)
+
+        with ThreadPoolExecutor(TRANSFER_CONNECTIONS) as threads:
+            [*threads.map(transfer, range(TRANSFER_CONNECTIONS))]
+        self._send([("kv/transfer/?recurse", {})])
+        return 2 * rounds * TRANSFER_CONNECTIONS + 1
+
     def cache_sizes(self) -> str:
         """The caches with at least a megabyte."""
         connection = http.client.HTTPConnection(self.client.host, HTTP_PORT, timeout=120)
@@ -170,11 +191,16 @@ def main() -> int:
         def megabytes(field: str) -> float:
             return memory_mb(pid, field) * (1 << 20) / 1e6
 
+        def report(name: str, requests: int) -> None:
+            print_row(name, requests, f"{megabytes('VmRSS'):.0f}", f"{megabytes('VmHWM'):.0f}", setup.cache_sizes())
+
         print_header("load", "requests", "resident MB", "peak MB", "caches, MB")
         for name, loads in {"idle": [], **runs}.items():
             setup.run(loads)
-            print_row(name, len(loads), f"{megabytes('VmRSS'):.0f}", f"{megabytes('VmHWM'):.0f}", setup.cache_sizes())
-        return ABOVE_LIMIT if megabytes("VmHWM") > LIMIT_MB else 0
+            report(name, len(loads))
+        peak = megabytes("VmHWM")
+        report("transfers", setup.transfer_values())
+        return ABOVE_LIMIT if peak > LIMIT_MB else 0
 
 
 if __name__ == "__main__":
