@@ -19,6 +19,7 @@ from txconsul.sized_cache import ENTRY_BYTES
 from txconsul.state import store
 from txconsul.state.catalog import check_history
 from txconsul.state.db import recent_changes
+from txconsul.swim.broadcasts import NEWEST
 
 #: Histories drop their oldest items.
 _HISTORIES = {
@@ -47,6 +48,9 @@ _CACHES = {
 #: These are cleaned when they have grown. Their numbers hold for the clusters of the tests.
 _CLEANED_LATER = {
     "Broadcasts._tiers[]": 4096,  # Serf's queue_min, for a member that has nobody to gossip with
+    "Broadcasts._sent": 4096,
+    "Broadcasts._newest": NEWEST,
+    "Broadcasts._newest_own": NEWEST,
     "CallDeadlines._heap": 1000,  # twice the calls that were pending, and 64
     "LockDelays._until": 64,
     "Metrics._finished[]": 5 * LABELS_MAX,  # the series that were used in the last ten seconds

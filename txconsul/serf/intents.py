@@ -55,7 +55,7 @@ class Intents:
         """Announce that this node joins."""
         intent = JoinIntent(l_time=self.clock.time, node=self._name)
         self.receive_join(intent.node, intent.l_time, now)
-        self.queue.queue("", write(intent))
+        self.queue.queue("", write(intent), is_own=True)
 
     def broadcast_leave(self, name: str, now: float, *, prune: bool = False, token: object = None) -> bool:
         """
@@ -69,7 +69,7 @@ class Intents:
         intent = LeaveIntent(l_time=self.clock.next(), node=name, prune=prune)
         self.receive_leave(intent, now)
         if has_others:
-            self.queue.queue("", write(intent), token)
+            self.queue.queue("", write(intent), token, is_own=name == self._name)
         return has_others
 
     def has_others(self) -> bool:

@@ -43,7 +43,7 @@ from txconsul.serf.queries import SerfQueries
 from txconsul.serf.query import QueryParameters
 from txconsul.serf.rejoining import LookedAtPool, RejoinRule
 from txconsul.serf.settings import Settings
-from txconsul.serf.swim_delegate import USER_BYTE, SwimDelegate
+from txconsul.serf.swim_delegate import SwimDelegate
 from txconsul.serf.tags import read_tags, write_tags
 from txconsul.serf.user_events import UserEventQueue
 from txconsul.serf.vivaldi import BadMeasurement, Vivaldi
@@ -57,7 +57,6 @@ from txconsul.swim.node import SwimNode
 from txconsul.swim.probing import TimedPing
 from txconsul.swim.stream import STEP_NODES, StreamMessage
 from txconsul.swim.timers import Alarms
-from txconsul.swim.timing import transmit_limit
 
 
 class SerfNode:
@@ -132,7 +131,6 @@ class SerfNode:
         self._random = random
         self._refuse = refuse
         self._allows = allows
-        self._sent = sent
         self._rejoining = rejoining or RejoinRule()
         self._stored_addresses = stored_addresses
         self._outputs: list[Event | swim.Output] = []
@@ -146,7 +144,7 @@ class SerfNode:
             vsn=bytes([1, 5, 2, 2, 5, settings.protocol]),
             timing=settings.timing,
             random=random,
-            delegate=SwimDelegate(self),
+            delegate=SwimDelegate(self, sent),
             now=now,
             overhead_bytes=overhead_bytes,
             base=base,
@@ -378,19 +376,6 @@ class SerfNode:
             query_l_time=self._queries.seen.clock.time,
             status_l_times=self.members.l_times(),
         )
-
-    def take_broadcasts(self, overhead: int, room: int) -> list[bytes]:
-        """Return Serf's broadcasts, as user messages of SWIM."""
-        taken: list[bytes] = []
-        limit = transmit_limit(self.settings.timing.retransmit_mult, len(self.members))
-        for queue in self.queues:
-            if len(queue):
-                messages = queue.take(overhead, room, limit)
-                for message in messages:
-                    self._sent(len(message))
-                room -= sum([overhead + len(message) for message in messages])
-                taken += [USER_BYTE + message for message in messages]
-        return taken
 
     def member_refusal(self, member: SwimMember) -> str:
         """Why to refuse one member; empty to accept it."""

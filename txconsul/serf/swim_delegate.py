@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -13,6 +13,7 @@ from txconsul.steps import Steps
 from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.messages import MemberState, NodeState, SwimMessageKind
+from txconsul.swim.timing import transmit_limit
 
 if TYPE_CHECKING:
     from txconsul.serf.node import SerfNode
@@ -26,8 +27,11 @@ _SERVER_MARK = b"\xa6" + SERVER_ROLE.encode()
 class SwimDelegate(SwimHooks):
     """Handles the requests of the SWIM node."""
 
-    def __init__(self, node: SerfNode) -> None:
+    def __init__(self, node: SerfNode, sent: Callable[[int], object]) -> None:
+        """@param sent: see L{SerfNode}."""
         self._node = node
+        self._sent = sent
+        self._first_queue = 0
 
     def ack_payload(self) -> bytes | None:
         vivaldi = self._node.vivaldi
@@ -37,7 +41,20 @@ class SwimDelegate(SwimHooks):
         return write(self._node.state())
 
     def broadcasts(self, overhead: int, room: int) -> list[bytes]:
-        return self._node.take_broadcasts(overhead + len(USER_BYTE), room)
+        """
+        Return Serf's broadcasts, as user messages of SWIM. Its three queues take turns to choose first. Every second
+        call has the room of a whole packet, so each queue gets at least every sixth packet.
+        """
+        node, taken = self._node, []
+        overhead += len(USER_BYTE)
+        limit = transmit_limit(node.settings.timing.retransmit_mult, len(node.members))
+        first = self._first_queue = (self._first_queue + 1) % len(node.queues)
+        for queue in filter(len, node.queues[first:] + node.queues[:first]):
+            for message in queue.take(overhead, room, limit):
+                self._sent(len(message))
+                room -= overhead + len(message)
+                taken.append(USER_BYTE + message)
+        return taken
 
     def has_broadcasts(self) -> bool:
         return any(map(len, self._node.queues))

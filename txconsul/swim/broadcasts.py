@@ -1,14 +1,19 @@
 """
 The queue of messages to all members. Each is sent a limited number of times, the newest first.
 
-A new message about a member replaces the previous one. Source: SWIM section 4.1 (infection-style dissemination);
-docs/internals/wire/gossip.md, section 4.
+A new message about a member replaces the previous one. A long queue gives half of each packet to its newest messages.
+In memberlist's order, each of their transmissions would wait for one of all older messages, which can take minutes.
+
+Source: SWIM section 4.1 (infection-style dissemination); docs/internals/wire/gossip.md, section 4.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, insort
 from typing import NamedTuple
+
+#: How many messages count as the newest. A queue with more is long.
+NEWEST = 16
 
 
 class _Entry(NamedTuple):
@@ -31,42 +36,57 @@ class Broadcasts:
     def __init__(self) -> None:
         self._tiers: dict[int, list[_Entry]] = {}
         self._named: dict[str, _Entry] = {}
+        #: The newest messages about others, and about this node. Some may have left the queue.
+        self._newest: list[_Entry] = []
+        self._newest_own: list[_Entry] = []
+        #: The transmissions of each queued message so far, by its number.
+        self._sent: dict[int, int] = {}
         self._number = 0
-        self._waiting = 0
         self.finished: list[object] = []
 
     def __len__(self) -> int:
-        return self._waiting
+        return len(self._sent)
 
-    def queue(self, name: str, message: bytes, token: object = None) -> None:
+    def queue(self, name: str, message: bytes, token: object = None, *, is_own: bool = False) -> None:
         """
         Queue a message to all members.
 
         @param name: replaces an earlier message of this name; empty for an independent message.
         @param token: added to L{finished} in the end; None if nothing waits for this message.
+        @param is_own: it is about this node, so it stays among the newest while messages about others arrive.
         """
-        old = self._named.pop(name, None) if name else None
-        if old is not None:
-            self._drop(old)
+        if (old := self._named.get(name)) is not None:
+            self._remove(old)
+            self._finish(old)
         self._number += 1
         entry = _Entry(len(message), self._number, name, message, token)
         insort(self._tiers.setdefault(0, []), entry)
-        self._waiting += 1
+        self._sent[entry.number] = 0
+        newest = self._newest_own if is_own else self._newest
+        newest.append(entry)
+        del newest[:-NEWEST]
         if name:
             self._named[name] = entry
 
     def take(self, overhead: int, room: int, limit: int) -> list[bytes]:
         """
-        Return messages for one packet: those sent least often first, and of these the longest that fits.
+        Return messages for one packet: those sent least often first, and of these the longest that fits. In a long
+        queue, some of the newest come before them.
 
         @param overhead: bytes per message in addition to its own.
         @param room: how many bytes are free.
         @param limit: the transmissions per message, see L{txconsul.swim.timing.transmit_limit}.
         """
-        messages: list[bytes] = []
-        moved: list[tuple[int, list[_Entry]]] = []
+        taken: list[_Entry] = []
+        if len(self._sent) > NEWEST:
+            half = room // 2
+            for entry in self._waiting(self._newest_own) + self._waiting(self._newest):
+                if overhead + entry.size <= room - (half if taken else 0):
+                    self._remove(entry)
+                    room -= overhead + entry.size
+                    taken.append(entry)
         for sent in sorted(self._tiers):
-            tier, again = self._tiers[sent], []
+            tier = self._tiers[sent]
             while tier and room > overhead:
                 if tier[-1].size <= room - overhead:
                     entry = tier.pop()
@@ -75,22 +95,26 @@ class Broadcasts:
                 else:
                     break
                 room -= overhead + entry.size
-                messages.append(entry.message)
-                again.append(entry)
+                taken.append(entry)
             if not tier:
                 del self._tiers[sent]
-            if again:
-                moved.append((sent + 1, again))
-        for sent, again in moved:
+        for entry in taken:
+            sent = self._sent[entry.number] = self._sent[entry.number] + 1
             if sent < limit:
-                tier = self._tiers.setdefault(sent, [])
-                for entry in again:
-                    insort(tier, entry)
+                insort(self._tiers.setdefault(sent, []), entry)
             else:
-                self._waiting -= len(again)
-                for entry in again:
-                    self._finish(entry)
-        return messages
+                self._finish(entry)
+        return [entry.message for entry in taken]
+
+    def _waiting(self, entries: list[_Entry]) -> list[_Entry]:
+        """
+        Return those entries that are still queued, ordered by their transmissions. Each newer entry counts as one more,
+        so that the newest gets the several transmissions that it needs to spread.
+        """
+        sent = self._sent
+        waiting = [entry for entry in reversed(entries) if entry.number in sent]
+        ranks = [(sent[entry.number] + newer, newer) for newer, entry in enumerate(waiting)]
+        return [waiting[newer] for _, newer in sorted(ranks)]
 
     def prune(self, most: int) -> None:
         """Drop all but C{most} messages, first those sent most often, and of these the oldest."""
@@ -103,26 +127,25 @@ class Broadcasts:
             dropped = tier[:excess]
             excess -= len(dropped)
             del tier[: len(dropped)]
-            self._waiting -= len(dropped)
             for entry in dropped:
                 self._finish(entry)
             tier.sort()
             if not tier:
                 del self._tiers[sent]
 
-    def _drop(self, entry: _Entry) -> None:
-        for sent, tier in self._tiers.items():
-            at = bisect_left(tier, entry)
-            if at < len(tier) and tier[at] is entry:
-                del tier[at]
-                if not tier:
-                    del self._tiers[sent]
-                break
-        self._waiting -= 1
-        if entry.token is not None:
-            self.finished.append(entry.token)
+    def _remove(self, entry: _Entry) -> None:
+        """Take an entry out of its tier."""
+        sent = self._sent[entry.number]
+        tier = self._tiers[sent]
+        del tier[bisect_left(tier, entry)]
+        if not tier:
+            del self._tiers[sent]
 
     def _finish(self, entry: _Entry) -> None:
+        del self._sent[entry.number]
+        if not self._sent:
+            self._newest.clear()
+            self._newest_own.clear()
         if entry.name:
             self._named.pop(entry.name, None)
         if entry.token is not None:

@@ -309,4 +309,4 @@ class MembershipState:
         return ""
 
     def _broadcast(self, message: Alive | Suspect | Dead, about: str, token: object = None) -> None:
-        self.broadcasts.queue(about, write_message(message), token)
+        self.broadcasts.queue(about, write_message(message), token, is_own=about == self.name)

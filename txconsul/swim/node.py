@@ -122,6 +122,7 @@ class SwimNode:
         self._merge_time = now
         self._gossip_phase = now
         self._gossip_is_set = False
+        self._is_delegate_first = False
         if self.members.get(name) is None:
             me = SwimMember(name, address[0], address[1], _validate_meta(meta), vsn, 0, MemberState.ALIVE, now)
             self.membership.introduce(me, now)
@@ -405,16 +406,21 @@ class SwimNode:
             self.emit(SendPacket(to, data, False, name))
 
     def _take_broadcasts(self, room: int) -> list[bytes]:
-        """Return broadcasts that fit into C{room} bytes: membership messages first, then those of the layer above."""
+        """Return broadcasts that fit into C{room} bytes. This layer and the one above take turns to choose first."""
+        if not self.delegate.has_broadcasts():
+            return self._take_membership_broadcasts(room)
+        self._is_delegate_first = not self._is_delegate_first
+        if self._is_delegate_first:
+            above = self.delegate.broadcasts(_PART_BYTES, room)
+            return self._take_membership_broadcasts(room - _size_of(above)) + above
+        own = self._take_membership_broadcasts(room)
+        return own + self.delegate.broadcasts(_PART_BYTES, room - _size_of(own))
+
+    def _take_membership_broadcasts(self, room: int) -> list[bytes]:
         broadcasts = self.membership.broadcasts
-        messages: list[bytes] = []
-        if len(broadcasts):
-            limit = transmit_limit(self.timing.retransmit_mult, len(self.members))
-            messages = broadcasts.take(_PART_BYTES, room, limit)
-            room -= sum([_PART_BYTES + len(message) for message in messages])
-        if self.delegate.has_broadcasts():
-            messages += self.delegate.broadcasts(_PART_BYTES, room)
-        return messages
+        if not len(broadcasts):
+            return []
+        return broadcasts.take(_PART_BYTES, room, transmit_limit(self.timing.retransmit_mult, len(self.members)))
 
     def request(self, to: Address, message: StreamMessage, deadline: float, *, name: str = "") -> int:
         """
@@ -473,6 +479,11 @@ def _validate_meta(meta: bytes) -> bytes:
     if len(meta) > META_BYTES_MAX:
         raise ValueError(f"member metadata has {len(meta)} bytes, the limit is {META_BYTES_MAX}")
     return meta
+
+
+def _size_of(messages: list[bytes]) -> int:
+    """Return the bytes that messages take in a packet."""
+    return sum(map(len, messages)) + _PART_BYTES * len(messages)
 
 
 def _packets(messages: list[bytes]) -> list[bytes]:
