@@ -21,6 +21,8 @@ _WIDTH_MAX = 12
 _LITERALS = [bytes([value]) for value in range(256)]
 #: The input for one piece: a millisecond of work.
 _STEP_BYTES = 4096
+#: The codes that are read from one large integer.
+_RUN_CODES = 64
 
 
 class BadCompression(PeerMisbehaved):
@@ -92,43 +94,43 @@ def decompress_in_pieces(data: bytes | memoryview, bytes_max: int) -> Iterator[b
     """
     table: list[bytes] = [*_LITERALS, b"", b""]
     pieces: list[bytes] = []
-    total = 0
     last = b""  # the previous piece; empty after a clear code
-    width, limit = _WIDTH_MIN, 1 << _WIDTH_MIN
-    waiting = held = 0
-    for start in range(0, len(data), _STEP_BYTES):
-        for byte in data[start : start + _STEP_BYTES]:
-            waiting |= byte << held
-            held += 8
-            if held < width:
-                continue
-            code = waiting & (limit - 1)
-            waiting >>= width
-            held -= width
-            if code == _END:
-                yield b"".join(pieces)
-                return
-            if code == _CLEAR:
-                del table[_END + 1 :]
-                last = b""
-                width, limit = _WIDTH_MIN, 1 << _WIDTH_MIN
-                continue
-            if code < len(table):
+    total = position = step_start = 0  # the positions count bits
+    while True:
+        # Each code adds at most one entry to the table, so this many codes have the same width.
+        width = min(len(table).bit_length(), _WIDTH_MAX)
+        count = _RUN_CODES if width == _WIDTH_MAX else min(_RUN_CODES, (1 << width) - len(table))
+        end = position + min(count, (8 * len(data) - position) // width) * width
+        if end == position:
+            raise BadCompression("compressed data ends early")
+        bits = int.from_bytes(data[position // 8 : end // 8 + 1], "little") >> position % 8
+        mask, run = (1 << width) - 1, []
+        for shift in range(0, end - position, width):
+            code = bits >> shift & mask
+            try:
                 piece = table[code]
-            elif code == len(table) and last:
+            except IndexError:
+                if code > len(table) or not last:
+                    raise BadCompression(f"compressed data uses code {code}, of {len(table)}") from None
                 piece = last + last[:1]
-            else:
-                raise BadCompression(f"compressed data uses code {code}, of {len(table)}")
-            pieces.append(piece)
-            total += len(piece)
-            if total > bytes_max:
-                raise BadCompression(f"compressed data holds more than {bytes_max} bytes")
-            if last and len(table) < _CODES:
-                table.append(last + piece[:1])
+            if not piece:
+                break
+            run.append(piece)
+            if last:
+                table.append(last + _LITERALS[piece[0]])
             last = piece
-            if len(table) >= limit and width < _WIDTH_MAX:
-                width += 1
-                limit <<= 1
-        yield b"".join(pieces)
-        pieces.clear()
-    raise BadCompression("compressed data ends early")
+        position += shift + width
+        del table[_CODES:]
+        pieces.append(b"".join(run))
+        total += len(pieces[-1])
+        if total > bytes_max:
+            raise BadCompression(f"compressed data holds more than {bytes_max} bytes")
+        if code == _END:
+            yield b"".join(pieces)
+            return
+        if code == _CLEAR:
+            del table[_END + 1 :]
+            last = b""
+        if position - step_start >= 8 * _STEP_BYTES:
+            yield b"".join(pieces)
+            pieces, step_start = [], position
