@@ -21,7 +21,7 @@ from twisted.internet.testing import StringTransport
 
 from tests.swim.hostile import PEERS, TARGET, VSN, Attacker
 from txconsul.gossip.pool import GossipPool
-from txconsul.serf import keyring_queries, queries, query
+from txconsul.serf import keyring_queries, queries, query, swim_delegate
 from txconsul.serf import node as serf_node
 from txconsul.serf.messages import BadSerfMessage, Query, read_any
 from txconsul.serf.settings import MessageTooLarge, Settings
@@ -52,7 +52,7 @@ _DECODERS: tuple[tuple[str, Any, str], ...] = (
     ("message", packet, "read_message"),
     ("serf message", serf_node, "read_any"),
     ("serf relay", serf_node, "read_relay"),
-    ("serf state", serf_node, "read"),
+    ("serf state", swim_delegate, "read"),
     ("tags", serf_node, "read_tags"),
     ("coordinate", serf_node, "read_coordinate"),
     ("conflict answer", queries, "read"),

@@ -7,7 +7,7 @@ docs/internals/wire/gossip.md, sections 5 and 6; Serf's documentation for the me
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from ipaddress import ip_address
 from random import Random
 
@@ -25,7 +25,6 @@ from txconsul.serf.messages import (
     QueryResponse,
     SerfMessageKind,
     UserEventMessage,
-    read,
     read_any,
     read_coordinate,
     read_relay,
@@ -51,11 +50,11 @@ from txconsul.steps import Steps
 from txconsul.swim import outputs as swim
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.keyring import Keyring
-from txconsul.swim.members import Address, Base, SwimMember
+from txconsul.swim.members import Address, Base, StateEntry, SwimMember
 from txconsul.swim.messages import Message
 from txconsul.swim.node import SwimNode
 from txconsul.swim.probing import TimedPing
-from txconsul.swim.stream import STEP_NODES, StreamMessage
+from txconsul.swim.stream import STEP_ENTRIES, StreamMessage
 from txconsul.swim.timers import Alarms
 
 
@@ -90,8 +89,8 @@ class SerfNode:
     ) -> None:
         """
         @param keyring: the pool's keys, which queries may change.
-        @param refuse: returns why to refuse members; empty to accept them. It gets one member, or all members of a pool
-            that wants to merge.
+        @param refuse: returns why to refuse members; empty to accept them. It gets one member, or those of a pool
+            that wants to merge, in groups. Members with the same tag C{id} are together in one of them.
         @param allows: whether members may have an address of 4 or 16 bytes. Members with other addresses are ignored.
         @param base: a pool of which this node is already a member, for simulations.
         @param sent: called with the size of each of Serf's broadcasts, each time that it is sent.
@@ -383,16 +382,30 @@ class SerfNode:
             return f"{ip_address(member.addr)} is not allowed"
         return "" if self._refuse is None else self._refuse([self._member(member)])
 
-    def merge_refusal(self, members: Iterable[SwimMember]) -> Steps[str]:
+    def merge_refusal(self, entries: Sequence[StateEntry]) -> Steps[str]:
         """Why to refuse the members of a pool; empty to accept them."""
         if self._refuse is None:
             return ""
-        with_tags: list[Member] = []
-        for member in members:
-            with_tags.append(self._member(member))
-            if len(with_tags) % STEP_NODES == 0:
-                yield
-        return self._refuse(with_tags)
+        first_with: dict[str, Member] = {}
+        sharing_ids: dict[str, Member] = {}
+        for start in range(0, len(entries), STEP_ENTRIES):
+            yield
+            members = [self._member_of_entry(entry) for entry in entries[start : start + STEP_ENTRIES]]
+            if refusal := self._refuse(members):
+                return refusal
+            for member in members:
+                if (node_id := member.tags.get("id")) and (
+                    first := first_with.setdefault(node_id, member)
+                ) is not member:
+                    sharing_ids |= {first.name: first, member.name: member}
+        return self._refuse(list(sharing_ids.values())) if sharing_ids else ""
+
+    def _member_of_entry(self, entry: StateEntry) -> Member:
+        """Convert an entry of a push/pull. Tags that are known are not decoded again."""
+        below, known = self.swim.members.get(entry.name), self.members.get(entry.name)
+        if below is None or known is None or below.meta != entry.meta:
+            return self._member(entry)
+        return Member(entry.name, entry.addr, entry.port, known.tags, STATUS_OF[entry.state], entry.vsn)
 
     def rejoin_refusal(self, address: Address, servers: list[Member], now: float) -> str:
         """Return why not to join the pool at an address, which has these living servers; empty to join it."""
@@ -454,9 +467,9 @@ class SerfNode:
                 self._intents.finish_prune(gone.name)
         self._rejoining.member_changed(member, now)
 
-    def _member(self, member: SwimMember) -> Member:
+    def _member(self, member: StateEntry) -> Member:
         try:
-            tags = read_tags(member.meta)
+            tags = read_tags(member.meta or b"")
         except BadSerfMessage as error:
             self._emit(swim.LogLine(f"Invalid member tags node={member.name}: {error}", True))
             tags = {}
@@ -523,10 +536,8 @@ class SerfNode:
 
     def _merge(self, remote: swim.UserState, now: float) -> None:
         """Merge Serf's part of a push/pull."""
-        try:
-            state = read(PushPullState, remote.state)
-        except BadSerfMessage as error:
-            self._emit(swim.LogLine(f"Ignored invalid Serf state in push/pull: {error}", True))
+        if not isinstance(state := remote.state, PushPullState):
+            self._emit(swim.LogLine(f"Ignored invalid Serf state in push/pull: {state}", True))
             return
         for clock, time in (
             (self._intents.clock, state.l_time),

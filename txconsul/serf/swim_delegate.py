@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from txconsul.serf.members import SERVER_ROLE, Member
-from txconsul.serf.messages import BadSerfMessage, MemberStatus, write, write_coordinate
+from txconsul.serf.messages import BadSerfMessage, MemberStatus, PushPullState, read, write, write_coordinate
 from txconsul.serf.tags import read_tags
 from txconsul.steps import Steps
 from txconsul.swim.delegate import SwimHooks
-from txconsul.swim.members import Address, SwimMember
-from txconsul.swim.messages import MemberState, NodeState, SwimMessageKind
+from txconsul.swim.members import Address, StateEntry, SwimMember
+from txconsul.swim.messages import MemberState, SwimMessageKind
+from txconsul.swim.stream import STEP_ENTRIES
 from txconsul.swim.timing import transmit_limit
 
 if TYPE_CHECKING:
@@ -22,6 +26,8 @@ if TYPE_CHECKING:
 USER_BYTE = bytes([SwimMessageKind.USER])
 #: The role of a server in msgpack. To decode the tags of all members of a large pool would take too long.
 _SERVER_MARK = b"\xa6" + SERVER_ROLE.encode()
+#: The times of intents that are merged in one step.
+_STEP_TIMES = 1000
 
 
 class SwimDelegate(SwimHooks):
@@ -39,6 +45,25 @@ class SwimDelegate(SwimHooks):
 
     def local_state(self, join: bool) -> bytes:
         return write(self._node.state())
+
+    def read_state(self, data: bytes) -> Iterator[PushPullState | BadSerfMessage]:
+        """Yield smaller states, or the error. The clocks come first, since a refutation takes its time from them."""
+        try:
+            state = read(PushPullState, data)
+        except BadSerfMessage as error:
+            yield BadSerfMessage(str(error))  # without the frames
+            return
+        times, left = state.status_l_times or {}, state.left_members or ()
+        if len(times) + len(left) <= STEP_ENTRIES:
+            yield state
+            return
+        yield replace(state, status_l_times=None, left_members=None)
+        for start in range(0, len(left), STEP_ENTRIES):
+            names = left[start : start + STEP_ENTRIES]
+            yield PushPullState(left_members=names, status_l_times={name: times.pop(name, 0) for name in names})
+        others = iter(times.items())
+        while some := dict(islice(others, _STEP_TIMES)):
+            yield PushPullState(status_l_times=some)
 
     def broadcasts(self, overhead: int, room: int) -> list[bytes]:
         """
@@ -70,7 +95,7 @@ class SwimDelegate(SwimHooks):
             return False
         return old.get("role") == "consul" and bool(old.get("id")) and old["id"] == new.get("id")
 
-    def refuse_rejoin(self, address: Address, nodes: Sequence[NodeState], now: float) -> str:
+    def refuse_rejoin(self, address: Address, nodes: Sequence[StateEntry], now: float) -> str:
         servers = []
         for node in nodes:
             if node.meta and _SERVER_MARK in node.meta and node.state in (MemberState.ALIVE, MemberState.SUSPECT):
@@ -79,17 +104,5 @@ class SwimDelegate(SwimHooks):
                         servers.append(Member(node.name, node.addr, node.port, tags, MemberStatus.ALIVE, node.vsn))
         return self._node.rejoin_refusal(address, servers, now)
 
-    def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
-        return self._node.merge_refusal(
-            SwimMember(
-                node.name,
-                node.addr,
-                node.port,
-                node.meta or b"",
-                node.vsn,
-                node.incarnation,
-                MemberState(node.state),
-                0.0,
-            )
-            for node in nodes
-        )
+    def refuse_merge(self, nodes: Sequence[StateEntry]) -> Steps[str]:
+        return self._node.merge_refusal(nodes)

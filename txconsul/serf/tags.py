@@ -7,7 +7,10 @@ Source: docs/internals/wire/gossip.md, section 5.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import lru_cache
+
+import msgspec
 
 from txconsul.codec import gomsgpack
 from txconsul.errors import InvalidRequest
@@ -16,6 +19,8 @@ from txconsul.serf.messages import BadSerfMessage
 #: The size limit of memberlist's metadata.
 TAGS_BYTES_MAX = 512
 _MAGIC = b"\xff"
+#: Decodes the usual tags, which are valid UTF-8, in a fraction of the time.
+_read_texts = msgspec.msgpack.Decoder(dict[str, str]).decode
 
 
 class TagsTooLong(InvalidRequest):
@@ -44,6 +49,8 @@ def read_tags(meta: bytes) -> Mapping[str, str]:
     """
     if meta[:1] != _MAGIC:
         return {"role": decode_string(meta)}
+    with suppress(ValueError, msgspec.DecodeError):
+        return _read_texts(meta[1:])
     try:
         tags = gomsgpack.unpack(meta[1:])
     except gomsgpack.BadMessage as error:

@@ -6,11 +6,10 @@ That layer receives everything else as outputs of the node. The defaults are for
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from txconsul.steps import Steps
-from txconsul.swim.members import Address, SwimMember
-from txconsul.swim.messages import NodeState
+from txconsul.swim.members import Address, StateEntry, SwimMember
 
 
 class SwimHooks:
@@ -23,6 +22,10 @@ class SwimHooks:
     def local_state(self, join: bool) -> bytes:
         """The user state to send in a push/pull."""
         return b""
+
+    def read_state(self, data: bytes) -> Iterator[object]:
+        """Divide the user state of another node into parts that can each be merged in one step."""
+        yield data
 
     def broadcasts(self, overhead: int, room: int) -> list[bytes]:
         """User messages for a packet, with their type byte. Each takes C{overhead} bytes in addition to its own."""
@@ -40,11 +43,11 @@ class SwimHooks:
         """Whether a claim to a member's name from another address may be a L{move<txconsul.swim.moves>}."""
         return False
 
-    def refuse_rejoin(self, address: Address, nodes: Sequence[NodeState], now: float) -> str:
+    def refuse_rejoin(self, address: Address, nodes: Sequence[StateEntry], now: float) -> str:
         """Why not to join a pool that was only looked at; empty to join it."""
         return ""
 
-    def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
+    def refuse_merge(self, nodes: Sequence[StateEntry]) -> Steps[str]:
         """Why to refuse merging with another pool; empty to accept it. A large pool needs steps."""
         yield from ()
         return ""

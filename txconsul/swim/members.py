@@ -68,17 +68,9 @@ class SwimMember(msgspec.Struct, frozen=True):
             vsn=self.vsn,
         )
 
-    def node_state(self) -> NodeState:
-        """The entry for this member in a push/pull."""
-        return NodeState(
-            addr=self.addr,
-            incarnation=self.incarnation,
-            meta=self.meta,
-            name=self.name,
-            port=self.port,
-            state=int(self.state),
-            vsn=self.vsn,
-        )
+
+#: One member in a push/pull. A node sends the entries of its table, which have all fields of a L{NodeState}.
+StateEntry = NodeState | SwimMember
 
 
 class Base:
@@ -112,10 +104,8 @@ class MemberTable:
         return self.places - self._forgotten
 
     def __iter__(self) -> Iterator[SwimMember]:
-        for position in range(self.places):
-            member = self.at(position)
-            if member is not None:
-                yield member
+        members = map(self.at, range(self.places)) if self._base.members else list(self._own.values())
+        return filter(None, members)
 
     def get(self, name: str) -> SwimMember | None:
         """The member with this name, or None."""

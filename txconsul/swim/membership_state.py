@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.lifeguard import Awareness, Suspicion
-from txconsul.swim.members import MemberTable, SwimMember
-from txconsul.swim.messages import Alive, Dead, MemberState, NodeState, Suspect, write_message
+from txconsul.swim.members import MemberTable, StateEntry, SwimMember
+from txconsul.swim.messages import Alive, Dead, MemberState, Suspect, write_message
 from txconsul.swim.outputs import LogLine, MemberChange, MemberChanged, NameConflict, Output
 from txconsul.swim.timing import GossipTiming, suspicion_minimum
 
@@ -268,7 +268,22 @@ class MembershipState:
             self.members.forget(expired)
             self.gone.difference_update([member.name for member in expired])
 
-    def merge(self, nodes: Sequence[NodeState], now: float) -> None:
+    def news_in(self, nodes: Sequence[StateEntry]) -> list[StateEntry]:
+        """Return the entries of another node's state without those that only repeat what this node knows of others."""
+        get = self.members.get
+        return [
+            node
+            for node in nodes
+            if (known := get(node.name)) is None
+            or node.incarnation != known.incarnation
+            or node.state != known.state
+            or node.addr != known.addr
+            or node.port != known.port
+            or node.name == self.name
+            or node.name in self._suspicions  # it counts as a confirmation
+        ]
+
+    def merge(self, nodes: Sequence[StateEntry], now: float) -> None:
         """
         Merge another node's full state. Members that are dead there only become suspect here, as that state may be old.
         """
@@ -288,14 +303,14 @@ class MembershipState:
             else:
                 self.suspect(Suspect(from_=self.name, incarnation=node.incarnation, node=node.name), now)
 
-    def version_conflict(self, nodes: Sequence[NodeState]) -> str:
+    def version_conflict(self, nodes: Sequence[StateEntry]) -> str:
         """
         Return why the members of two pools cannot all communicate; empty if they can.
 
         Each member uses one version of the protocol and one of the delegate protocol. All others must support both.
         """
         first_names: dict[bytes, str] = {}  # thousands of members have only a few versions
-        members: list[SwimMember | NodeState] = [*self.members, *nodes]
+        members: list[StateEntry] = [*self.members, *nodes]
         for member in members:
             if member.vsn not in first_names and member.state == MemberState.ALIVE:
                 first_names[member.vsn] = member.name

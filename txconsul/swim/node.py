@@ -29,7 +29,6 @@ from txconsul.swim.messages import (
     MemberState,
     Message,
     Nack,
-    NodeState,
     Ping,
     Suspect,
     User,
@@ -39,7 +38,7 @@ from txconsul.swim.moves import MoveChecks
 from txconsul.swim.outputs import Exchanged, LogLine, Output, SendPacket, Sent, StreamRequest, UserMessage, UserState
 from txconsul.swim.packet import COMPOUND_OVERHEAD_BYTES, PARTS_MAX, compound
 from txconsul.swim.probing import Prober, tick_after
-from txconsul.swim.stream import STEP_NODES, PushPull, StreamMessage
+from txconsul.swim.stream import STEP_ENTRIES, STEP_NODES, PushPull, StreamMessage
 from txconsul.swim.timers import Alarms
 from txconsul.swim.timing import GossipTiming, push_pull_interval, transmit_limit
 
@@ -191,10 +190,7 @@ class SwimNode:
             node would merge this one's state even if this one refused.
         @return: a number; L{Exchanged} reports the result with it.
         """
-        if looks_first:
-            message = PushPull(False, [], b"")
-        else:
-            message = PushPull(join, self._states(), self.delegate.local_state(join))
+        message = PushPull(False, [], b"") if looks_first else self._state(join)
         number = self.request(to, message, now + self.timing.stream_timeout, name=name)
         self._exchanges[number] = _Exchange(number, to, name, join, looks_first)
         return number
@@ -289,7 +285,7 @@ class SwimNode:
             case PushPull():
                 # The response has the state before the merge. If the merge is refused, only this node's log shows it.
                 if len(self._merges) < MERGES_MAX:
-                    response = PushPull(request.join, self._states(), self.delegate.local_state(request.join))
+                    response = self._state(request.join)
                     self._start_merge(request, None, now)
                 else:
                     response = ErrorMessage(error="too many pending push/pull requests")
@@ -386,18 +382,22 @@ class SwimNode:
         if not problem and remote.join:
             problem = yield from self.delegate.refuse_merge(remote.nodes)
         if not problem:
-            for start in range(0, len(remote.nodes), STEP_NODES):
-                self.membership.merge(remote.nodes[start : start + STEP_NODES], self._merge_time)
-                yield
-            if remote.user_state:
-                self.emit(UserState(remote.user_state, remote.join, exchange and exchange.number))
+            for start in range(0, len(remote.nodes), STEP_ENTRIES):
+                news = self.membership.news_in(remote.nodes[start : start + STEP_ENTRIES])
+                for first in range(0, len(news) or 1, STEP_NODES):
+                    self.membership.merge(news[first : first + STEP_NODES], self._merge_time)
+                    yield
+            for count, part in enumerate(self.delegate.read_state(remote.user_state) if remote.user_state else ()):
+                if count:
+                    yield
+                self.emit(UserState(part, remote.join, exchange and exchange.number))
         if exchange is not None:
             self.emit(exchange._replace(problem=problem))
         elif problem:
             self.emit(LogLine(f"Push/pull failed: {problem}", True))
 
-    def _states(self) -> list[NodeState]:
-        return [member.node_state() for member in self.members]
+    def _state(self, join: bool) -> PushPull:
+        return PushPull(join, list(self.members), self.delegate.local_state(join))
 
     def send(self, to: Address, message: bytes, name: str = "") -> None:
         """Send a message in a packet, filled up with broadcasts."""

@@ -81,10 +81,11 @@ class UserState(msgspec.Struct, frozen=True):
     """
     The user state of a push/pull.
 
+    @ivar state: one of the parts that the delegate's C{read_state} has made of it.
     @ivar number: of the exchange, if this node has started it.
     """
 
-    state: bytes
+    state: object
     join: bool
     number: int | None = None
 

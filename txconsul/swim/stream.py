@@ -10,8 +10,8 @@ Source: docs/internals/wire/gossip.md, section 2.3.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
 
 import msgpack
 
@@ -19,6 +19,7 @@ from txconsul.codec import gomsgpack
 from txconsul.steps import Steps
 from txconsul.swim import lzw
 from txconsul.swim.keyring import NotDecrypted
+from txconsul.swim.members import StateEntry
 from txconsul.swim.messages import (
     Ack,
     BadGossip,
@@ -53,8 +54,10 @@ _BUFFER_BYTES = 1 << 14
 #: The first bytes of TLS records: an alert and a handshake (RFC 8446, section 5.1). No message has these types.
 _TLS_RECORDS = (21, 22)
 _SMALL = (SwimMessageKind.PING, SwimMessageKind.ACK, SwimMessageKind.ERROR)
-#: Members that are written, read or merged in one step.
+#: New or changed members that are merged in one step.
 STEP_NODES = 50
+#: Members that are only written, checked or compared in one step.
+STEP_ENTRIES = 250
 
 
 class PushPull(NamedTuple):
@@ -66,7 +69,7 @@ class PushPull(NamedTuple):
     """
 
     join: bool
-    nodes: Sequence[NodeState]
+    nodes: Sequence[StateEntry]
     user_state: bytes
 
 
@@ -88,8 +91,9 @@ def _pieces(message: StreamMessage) -> Iterator[bytes]:
     if type(message) is PushPull:
         header = PushPullHeader(join=message.join, nodes=len(message.nodes), user_state_len=len(message.user_state))
         yield bytes([SwimMessageKind.PUSH_PULL]) + gomsgpack.encode(header)
-        for start in range(0, len(message.nodes), STEP_NODES):
-            yield b"".join([gomsgpack.encode(node) for node in message.nodes[start : start + STEP_NODES]])
+        to_wire: Callable[[Any], object] = gomsgpack.to_wire(NodeState)
+        for start in range(0, len(message.nodes), STEP_ENTRIES):
+            yield b"".join(map(gomsgpack.pack, map(to_wire, message.nodes[start : start + STEP_ENTRIES])))
         yield message.user_state
     elif type(message) is User:
         yield (

@@ -1,0 +1,87 @@
+"""The merge of a large state: cheap if it is known, in short steps, and with all checks."""
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.counting import LineCounter
+from tests.serf.large_pool import LoneNode, entry, join_of
+from txconsul.agent.pools.tags import LANRules
+from txconsul.serf import node as serf_node
+from txconsul.serf.messages import MemberStatus
+from txconsul.swim.messages import MemberState
+from txconsul.swim.outputs import LogLine, NameConflict
+from txconsul.swim.stream import STEP_ENTRIES
+
+SIZE = 2 * STEP_ENTRIES + 10
+
+
+class LargeStateTests(SynchronousTestCase):
+    def setUp(self):
+        self.lone = LoneNode(LANRules("dc1", "own-id", "me").refuse)
+        self.node = self.lone.node
+        self.entries = [entry(number) for number in range(SIZE)]
+        self.lone.merge(join_of(self.entries))
+
+    def log_of_join(self, last):
+        """Merge the known entries and one more, and return the log."""
+        outputs = self.lone.merge(join_of([*self.entries, last]))
+        return " ".join(output.text for output in outputs if isinstance(output, LogLine))
+
+    def test_knownTagsAreNotDecoded(self):
+        decoded = []
+        self.patch(serf_node, "read_tags", lambda meta: decoded.append(meta) or {})
+        self.lone.merge(join_of(self.entries))
+        self.assertEqual(decoded, [])
+
+    def test_knownEntriesAreNotMerged(self):
+        merged = []
+        self.patch(self.node.swim.membership, "alive", lambda message, now: merged.append(message.node))
+        self.lone.merge(join_of([*self.entries, entry(SIZE)]))
+        self.assertEqual(merged, [f"app-{SIZE}"])
+
+    def test_newMemberWithKnownID(self):
+        """The two members are checked in different steps."""
+        self.assertIn("with member 'app-0'", self.log_of_join(entry(SIZE, id=f"{0:036}")))
+
+    def test_idOfMemberThatLeft(self):
+        self.entries[0] = replace(self.entries[0], state=int(MemberState.LEFT))
+        self.assertEqual(self.log_of_join(entry(SIZE, id=f"{0:036}")), "")
+
+    def test_knownNameOfAnotherDatacenter(self):
+        self.entries.pop()
+        self.assertIn("wrong datacenter", self.log_of_join(entry(SIZE - 1, dc="dc2")))
+
+    def test_newIncarnation(self):
+        self.entries[-1] = replace(entry(SIZE - 1, rack="2"), incarnation=2)
+        self.lone.merge(join_of(self.entries))
+        self.assertEqual(self.node.members.get(f"app-{SIZE - 1}").tags["rack"], "2")
+
+    def test_otherAddress(self):
+        self.entries[:2] = replace(self.entries[0], port=1), replace(self.entries[1], addr=bytes([127, 0, 0, 3]))
+        outputs = self.lone.merge(join_of(self.entries))
+        self.assertEqual([one.known.name for one in outputs if isinstance(one, NameConflict)], ["app-0", "app-1"])
+
+    def test_ownEntryOfEarlierRun(self):
+        """It is refuted, although it differs only in its tags."""
+        me = self.node.swim.me
+        self.log_of_join(replace(entry(SIZE), name="me", addr=me.addr, incarnation=me.incarnation))
+        self.assertEqual(self.node.swim.me.incarnation, me.incarnation + 1)
+
+    def test_timesOfIntents(self):
+        self.assertEqual(self.node.members.l_times(), {"me": 0} | {one.name: 1 for one in self.entries})
+
+    def test_leaveIntents(self):
+        left = [one.name for one in self.entries[10:]]
+        self.lone.merge(join_of(self.entries, left))
+        self.assertEqual([one.name for one in self.node.members if one.status is MemberStatus.LEAVING], left)
+
+
+class StepTests(SynchronousTestCase):
+    def test_noStepHasMuchOfTheWork(self):
+        lone, counter = LoneNode(LANRules("dc1", "own-id", "me").refuse), LineCounter()
+        state = join_of([entry(number) for number in range(2500)])
+        lone.merge(state)
+        lone.node.serve(state, lone.now)
+        with counter.counting():
+            totals = [0, *(counter.lines for _ in lone.turns(0.1))]
+        self.assertLess(max(map(int.__sub__, totals[1:], totals)), totals[-1] / 8)
