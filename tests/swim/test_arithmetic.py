@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 from random import Random
 
 from hypothesis import given
@@ -151,8 +152,8 @@ class PermutationTests(SynchronousTestCase):
     def test_everyNumberOnce(self, size: int, random: Random) -> None:
         """Each round returns every number exactly once."""
         order = ProbeOrder(size, random)
-        self.assertEqual(sorted(iter(order.next, None)), list(range(size)))
-        self.assertIs(order.next(), None)
+        self.assertEqual(sorted(iter(partial(order.next, size), None)), list(range(size)))
+        self.assertIs(order.next(size), None)
 
     @slow
     def test_spread(self) -> None:
@@ -161,7 +162,7 @@ class PermutationTests(SynchronousTestCase):
         for size in (5, 16, 33):
             first, last = Counter[int](), Counter[int]()
             for _ in range(size * 200):
-                order = list(iter(ProbeOrder(size, random).next, None))
+                order = list(iter(partial(ProbeOrder(size, random).next, size), None))
                 first[order[0]] += 1
                 last[order[-1]] += 1
             for counts in (first, last):

@@ -358,7 +358,8 @@ class ProbeTests(NodeCase):
         self.hear(Nack(seq_no=ping.seq_no), Nack(seq_no=ping.seq_no + 1))
         self.until(0.5)
         self.assertEqual(self.node.health_score, 1)
-        self.hear(alive("b", 2))
+        # A successful probe of another member would lower the score again.
+        self.hear(alive("b", 2), *(Dead(from_=name, incarnation=1, node=name) for name in "cd"))
         _, begin = self.pinged()
         self.until(begin + 1.9 - self.now)
         self.assertEqual(self.state(), (MemberState.ALIVE, 2))

@@ -2,8 +2,8 @@
 The probe order: every member once per round, in an unpredictable order.
 
 The order is a permutation that is computed step by step, not a shuffled list. Otherwise ten thousand members in one
-process would store ten thousand lists of ten thousand. Source: SWIM section 4.3 (round-robin probe target selection);
-Black and Rogaway, "Ciphers with Arbitrary Finite Domains" (2002), for the cycle-walking Feistel network.
+process would store ten thousand lists of ten thousand. It includes places that are still free, so a member that joins
+has a random position in the running round. Source: SWIM section 4.3 (round-robin probe target selection).
 """
 
 from __future__ import annotations
@@ -20,35 +20,29 @@ _SHIFT = 40
 
 class ProbeOrder:
     """
-    A random permutation of the numbers below C{size}.
+    A random permutation of the places of a member table.
 
-    @ivar size: how many numbers there are.
-    @ivar position: how many were returned already.
+    @ivar capacity: how many places it has: a power of four.
     """
 
-    __slots__ = ("_bits", "_keys", "position", "size")
+    __slots__ = ("_bits", "_keys", "_position", "capacity")
 
-    def __init__(self, size: int, random: Random) -> None:
-        self.size = size
-        self.position = 0
-        self._bits = max(1, ((size - 1).bit_length() + 1) // 2)
+    def __init__(self, places: int, random: Random) -> None:
+        """@param places: the least capacity."""
+        self._position = 0
+        self._bits = max(1, ((places - 1).bit_length() + 1) // 2)
         self._keys = [random.getrandbits(_KEY_BITS) for _ in range(_ROUNDS)]
+        self.capacity = 1 << 2 * self._bits
 
-    def next(self) -> int | None:
-        """The next number, or None after the last one."""
-        if self.position >= self.size:
-            return None
-        number = self._walk(self.position)
-        self.position += 1
-        return number
-
-    def _walk(self, number: int) -> int:
-        bits, size = self._bits, self.size
+    def next(self, places: int) -> int | None:
+        """Return the next place below C{places}; None after the last one, or if they exceed the capacity."""
+        bits = self._bits
         mask = (1 << bits) - 1
-        while True:
-            left, right = number >> bits, number & mask
+        while self._position < self.capacity and places <= self.capacity:
+            left, right = self._position >> bits, self._position & mask
+            self._position += 1
             for key in self._keys:
                 left, right = right, left ^ (((right + 1) * key >> _SHIFT) & mask)
-            number = left << bits | right
-            if number < size:
-                return number
+            if (place := left << bits | right) < places:
+                return place
+        return None

@@ -117,33 +117,36 @@ class Prober:
         self._node.alarms.set(tick_after(now, self._phase, self._node.timing.probe_interval), self._probe_next)
         if self._probe is not None:
             return  # while this node is unhealthy, a probe may take longer than an interval
-        member = self._next_target(now)
+        member = self._next_target()
+        if member is None:
+            self._start_round(now)
+            member = self._next_target()
         if member is not None:
             self._start_probe(member, now)
 
-    def _next_target(self, now: float) -> SwimMember | None:
-        """The next member of the round that is not gone. After a round, a new one starts."""
-        members, rounds = self._node.members, 0
-        while True:
-            position = self._order.next()
-            if position is None:
-                rounds += 1
-                if rounds > 1 and self._order.size == members.places:
-                    return None  # a whole round without any member to probe
-                self._start_round(now)
-                continue
-            member = members.at(position)
+    def _next_target(self) -> SwimMember | None:
+        """Return the next member of the round that is not gone; None if the round is over."""
+        members = self._node.members
+        while (place := self._order.next(members.places)) is not None:
+            member = members.at(place)
             if member is not None and member.name != self._node.name and not member.is_gone:
                 return member
+        return None
 
     def _start_round(self, now: float) -> None:
+        """
+        Draw a new order, and forget gone members. That changes the places, so it is not done during a round.
+
+        The order is drawn first. So a round that the pool has outgrown is followed by one with at least four times the
+        capacity, and members that come and go cannot end every round early.
+        """
         members = self._node.members
+        self._order = ProbeOrder(members.places, self._node.random)
         self._node.membership.forget_gone(now)
         for name in [*self.unanswered]:
             member = members.get(name)
             if member is None or member.is_gone:
                 self._forget_unanswered(name)
-        self._order = ProbeOrder(members.places, self._node.random)
 
     def _start_probe(self, member: SwimMember, now: float) -> None:
         node, timing, number = self._node, self._node.timing, self._next_sequence()
