@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.counting import at_most_lines
 from txconsul.serf.lamport import LTIME_MAX
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -120,6 +121,12 @@ def _plain(addr: bytes) -> bytes:
 
 class SnapshotTests(SynchronousTestCase):
     """The lines of the file."""
+
+    def test_compactsWithoutFormatting(self) -> None:
+        """Compacting runs no code for each member."""
+        snapshot, _ = replayed(b"".join(b"alive: n%d 10.0.0.1:7946\n" % number for number in range(100)))
+        with at_most_lines(50):
+            snapshot.contents()
 
     def test_lines(self) -> None:
         """Each event adds a line in Serf's format; an event without news adds none."""

@@ -56,6 +56,8 @@ class Snapshot:
         self._rejoins = rejoin_after_leave
         self._compact_min = compact_min
         self._members: dict[str, Address] = {}
+        #: The line of each member. To format thousands of addresses at once would take too long.
+        self._lines: dict[str, bytes] = {}
         self._times = dict.fromkeys(_CLOCKS, 0)
         self._size = 0
         self._compacted_size = 0
@@ -110,8 +112,11 @@ class Snapshot:
             if not space or address is None:
                 return "no address"
             self._members[decode_string(name)] = address
+            self._lines[decode_string(name)] = line + b"\n"
         elif line.startswith(_NOT_ALIVE):
-            self._members.pop(decode_string(line[len(_NOT_ALIVE) :]), None)
+            gone = decode_string(line[len(_NOT_ALIVE) :])
+            self._members.pop(gone, None)
+            self._lines.pop(gone, None)
         elif line.startswith(_CLOCKS):
             name, _, digits = line.partition(b" ")
             time = _read_time(digits)
@@ -122,6 +127,7 @@ class Snapshot:
         elif line == _LEAVE:
             if not self._rejoins:
                 self._members.clear()
+                self._lines.clear()
                 self.has_lost_event_clock |= self._times[_EVENT_CLOCK] > 0
                 self._times = dict.fromkeys(_CLOCKS, 0)
         elif not line.startswith(_IGNORED):
@@ -147,14 +153,15 @@ class Snapshot:
             if address == known:
                 return b""
             self._members[name] = address
-            return self._count_bytes(_alive_line(name, address))
+            self._lines[name] = _alive_line(name, address)
+            return self._count_bytes(self._lines[name])
         if known is None or event.kind is EventKind.UPDATE:
             return b""
         return self.forget(name)
 
     def forget(self, name: str) -> bytes:
         """Remove one of the L{members}."""
-        del self._members[name]
+        del self._members[name], self._lines[name]
         return self._count_bytes(_NOT_ALIVE + _encode(name) + b"\n")
 
     def tick(self, l_time: int, query_l_time: int) -> bytes:
@@ -178,6 +185,7 @@ class Snapshot:
         self._left = True
         if not self._rejoins:
             self._members.clear()
+            self._lines.clear()
         return self._count_bytes(_LEAVE + b"\n")
 
     def _advance_clock(self, clock: bytes, time: int) -> bytes:
@@ -200,7 +208,7 @@ class Snapshot:
 
     def contents(self) -> bytes:
         """The whole compacted file. The caller must replace the file with it."""
-        lines = [_alive_line(name, address) for name, address in self._members.items()]
+        lines = list(self._lines.values())
         lines += [b"%s%d\n" % (clock, time) for clock, time in self._times.items()]
         if self._left:
             lines.append(_LEAVE + b"\n")
