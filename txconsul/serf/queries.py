@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from random import Random
 
+from msgspec.structs import replace
+
 from txconsul.codec import gomsgpack
 from txconsul.errors import InvalidRequest
 from txconsul.serf.dedup_buffer import DedupBuffer
@@ -46,6 +48,14 @@ RECEIVED_MAX = 1024
 PROBLEM_CHARACTERS_MAX = 200
 #: The bytes that time and id may add to a response.
 _NUMBERS = 16
+_KEY_CHANGES = (INSTALL, USE, REMOVE)
+_KEY_QUERIES = (*_KEY_CHANGES, LIST)
+#: The responses of so many members fit into a socket's receive buffer, also with the system's default size.
+BURST_MEMBERS_MAX = 100
+#: A key query is repeated after this share of its timeout. By then gossip has brought it to all members.
+_REPEAT_SHARE = 1 / 3
+#: It is repeated to so many members at a time, with so many seconds between two steps.
+REPEAT_STEP_MEMBERS, _REPEAT_PAUSE = 16, 0.002
 
 
 class SerfQueries:
@@ -89,6 +99,7 @@ class SerfQueries:
         self._received: dict[tuple[int, int], tuple[Query, float]] = {}
         self._running: dict[tuple[int, int], SentQuery] = {}
         self._votes: dict[tuple[int, int], list[bool]] = {}
+        self._last_key_change: Query | None = None
 
     def ask(self, name: str, payload: bytes, now: float, parameters: QueryParameters | None = None) -> tuple[int, int]:
         """
@@ -123,7 +134,36 @@ class SerfQueries:
         self._later(now + timeout, lambda later: self._end_query(key))
         self.receive_query(message, now)
         self.queue.queue("", raw)
+        if name in _KEY_QUERIES and len(self._members) > BURST_MEMBERS_MAX:
+            members, running = list(self._members), self._running[key]
+            self._later(now + timeout * _REPEAT_SHARE, lambda later: self._repeat(message, running, members, later))
         return key
+
+    def _repeat(self, query: Query, running: SentQuery, members: list[Member], now: float) -> None:
+        """
+        Send a key query directly to each member whose response is missing, a few at a time.
+
+        All members respond within about a second, and the kernel drops what exceeds the socket's buffer. The repeated
+        query has another ID, because members ignore one that they have seen. A change of keys is not repeated after a
+        later change, which it could undo.
+
+        @param members: those at the query's start. The response of a newer one would count for a missing one.
+        """
+        present = (MemberStatus.ALIVE, MemberStatus.LEAVING)
+        missing = [member for member in members if member.name not in running.responded and member.status in present]
+        repeated = replace(query, id=self._random.getrandbits(31), flags=query.flags | QueryFlag.NO_BROADCAST)
+        key, raw = (repeated.l_time, repeated.id), write(repeated)
+        self._running[key] = running
+        self._later(running.deadline, lambda _: self._running.pop(key, None))
+
+        def send_some(now: float) -> None:
+            if missing and now < running.deadline and (query.name == LIST or query is self._last_key_change):
+                for member in missing[-REPEAT_STEP_MEMBERS:]:
+                    self._send(member.address, raw, member.name)
+                del missing[-REPEAT_STEP_MEMBERS:]
+                self._later(now + _REPEAT_PAUSE, send_some)
+
+        send_some(now)
 
     def answer(self, key: tuple[int, int], payload: bytes, now: float) -> None:
         """
@@ -170,11 +210,10 @@ class SerfQueries:
         return not query.flags & QueryFlag.NO_BROADCAST
 
     def receive_response(self, response: QueryResponse, now: float) -> None:
-        key = (response.l_time, response.id)
-        running = self._running.get(key)
+        running = self._running.get((response.l_time, response.id))
         if running is None or running.deadline < now:
             return
-        ack = bool(response.flags & QueryFlag.ACK)
+        key, ack = running.key, bool(response.flags & QueryFlag.ACK)
         if not running.is_new(response.from_, ack=ack):
             return
         if key in self._votes:
@@ -185,7 +224,7 @@ class SerfQueries:
             self._emit(QueryAnswer(key, response.from_, response.payload or b""))
 
     def _take_query(self, query: Query, now: float) -> None:
-        if query.name in (INSTALL, USE, REMOVE, LIST) and not self._settings.serves_key_queries:
+        if query.name in _KEY_QUERIES and not self._settings.serves_key_queries:
             return
         key = (query.l_time, query.id)
         payload = query.payload or b""
@@ -196,7 +235,8 @@ class SerfQueries:
         if not query.name.startswith(_INTERNAL):
             self._emit(QueryReceived(key, query.name, payload, query.source_node, deadline))
             return
-        if query.name in (INSTALL, USE, REMOVE):
+        if query.name in _KEY_CHANGES:
+            self._last_key_change = query
             response = carry_out(query.name, payload, self._keyring)
             if response.result:
                 self._emit(RingChanged(key))

@@ -89,9 +89,10 @@ class SentQuery:
     A running query of this node.
 
     @ivar key: Lamport time and id, which the responses repeat.
+    @ivar responded: the names of the members that have responded.
     """
 
-    __slots__ = ("_acked", "_most", "_responded", "deadline", "key")
+    __slots__ = ("_acked", "_most", "deadline", "key", "responded")
 
     def __init__(self, key: tuple[int, int], deadline: float, members: int) -> None:
         """@param members: the highest possible number of responses."""
@@ -99,11 +100,11 @@ class SentQuery:
         self.deadline = deadline
         self._most = members
         self._acked: set[str] = set()
-        self._responded: set[str] = set()
+        self.responded: set[str] = set()
 
     def is_new(self, sender: str, *, ack: bool) -> bool:
         """Whether this is the member's first ack or response. Relays deliver duplicates."""
-        senders = self._acked if ack else self._responded
+        senders = self._acked if ack else self.responded
         if sender in senders or len(senders) >= self._most:
             return False
         senders.add(sender)
