@@ -8,14 +8,14 @@ share one L{Base<txconsul.swim.members.Base>}, and each stores only its differen
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from hashlib import blake2b
 from random import Random
 from typing import Any
 
 from txconsul.serf.node import SerfNode
-from txconsul.serf.outputs import MemberEvent
+from txconsul.serf.outputs import MemberEvent, UserEventReceived
 from txconsul.serf.settings import Settings
 from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address, Base, SwimMember
@@ -35,8 +35,8 @@ _Action = Callable[..., object]
 
 #: When the members of a converged pool joined.
 _LONG_AGO = -1e6
-#: The outputs about members, from nodes of either layer.
-_OBSERVED = (MemberChanged, LogLine, MemberEvent)
+#: The outputs about members and events, from nodes of either layer.
+_OBSERVED = (MemberChanged, LogLine, MemberEvent, UserEventReceived)
 
 
 class GossipWorld:
@@ -46,7 +46,7 @@ class GossipWorld:
     @ivar now: virtual seconds.
     @ivar nodes: the nodes by number, all of one layer; None for a killed one.
     @ivar packets: how many were sent.
-    @ivar observe: called with each member change and problem: time, number of the node, output.
+    @ivar observe: called with each member change, event and problem: time, number of the node, output.
     """
 
     def __init__(
@@ -87,8 +87,8 @@ class GossipWorld:
         addr, port = address_of(number)
         return SwimMember(name_of(number), addr, port, b"", VSN, 1, MemberState.ALIVE, _LONG_AGO)
 
-    def add(self, base: Base | None = None) -> int:
-        """Add a node. @return: its number."""
+    def add(self, base: Base | None = None, tags: Mapping[str, str] | None = None) -> int:
+        """Add a node. Only a Serf node has tags. @return: its number."""
         number = len(self.nodes)
         name, address = name_of(number), address_of(number)
         self._numbers[address] = number
@@ -98,7 +98,7 @@ class GossipWorld:
             node = SerfNode(
                 name,
                 address,
-                tags={},
+                tags=tags or {},
                 settings=self._serf,
                 random=random,
                 now=self.now,

@@ -15,6 +15,7 @@ from statistics import median
 from msgspec.structs import replace
 
 from simulation.gossip import GossipWorld
+from simulation.gossip_changes import grown_pool, pool_with_new_rack, report_change, restarted_pool
 from simulation.gossip_churn import measure_pruning, measure_replacement
 from txconsul.swim.messages import MemberState
 from txconsul.swim.outputs import LogLine, MemberChange, MemberChanged
@@ -145,5 +146,8 @@ EXPERIMENTS: dict[str, Callable[[int], list[str]]] = {
     "replacing": lambda seed: [
         measure_replacement(2000, seed, progress=lambda line: print(line, file=sys.stderr, flush=True))
     ],
+    "grown": lambda seed: report_change(grown_pool, 200, range(seed, seed + 3)),
+    "restarted": lambda seed: report_change(restarted_pool, 200, range(seed, seed + 3)),
+    "rack": lambda seed: report_change(pool_with_new_rack, 200, range(seed, seed + 3)),
     "pace": lambda seed: [pace(10_000, seed)],
 }

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation import gossip_changes as changes
 from simulation import gossip_experiments as experiments
 from simulation.__main__ import main
 from simulation.gossip import GossipWorld, address_of
-from tests import slow, tries
+from tests import long_search, slow, tries
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.settings import Settings
 from txconsul.swim.messages import MemberState
@@ -100,3 +101,42 @@ class GossipWorldTests(SynchronousTestCase):
     def test_command(self) -> None:
         """An unknown experiment is an error."""
         self.assertEqual(main(["gossip", "nonsense"]), 2)
+
+
+class ChangedPoolTests(SynchronousTestCase):
+    """Pools that have just grown, restarted or lost a rack."""
+
+    @slow
+    def test_newMembersInSmallPool(self) -> None:
+        """The failures of new members are suspected within a few periods."""
+        self.assertLess(changes.measure_suspicions(changes.grown_pool, 50, range(2)).new, 4.0)
+
+    @slow
+    def test_eventInSmallPool(self) -> None:
+        """The event of a node that has just joined is sent within a second."""
+        self.assertLess(changes.measure_spread(changes.grown_pool, 50, 1).event_sent, 1.0)
+
+    def check(self, change: changes.Change) -> None:
+        """Check that a change neither delays suspicions, events and leaves, nor causes false suspicions."""
+        suspicions = changes.measure_suspicions(change, 100, range(1, 9))
+        self.assertLess(suspicions.new, 1.3 * suspicions.old)
+        # Lost packets alone make 0.8 % of the probes fail, and 1.9 % while a fifth of the helpers are dead.
+        self.assertLess(suspicions.false, 0.02)
+        spread = changes.measure_spread(change, 100, 1)
+        self.assertLess(spread.event_sent, 1.0)
+        self.assertLess(max(spread.event, spread.leave), 4.0)
+
+    @long_search
+    def test_grown(self) -> None:
+        """A pool that has just grown works like a calm one."""
+        self.check(changes.grown_pool)
+
+    @long_search
+    def test_restarted(self) -> None:
+        """A pool that has just restarted works like a calm one."""
+        self.check(changes.restarted_pool)
+
+    @long_search
+    def test_rack(self) -> None:
+        """A pool that has just lost a rack works like a calm one."""
+        self.check(changes.pool_with_new_rack)
