@@ -119,7 +119,7 @@ class ClientDelegate(ReportingMultiService):
             self.door.leader_changed()
 
     def _count_servers(self) -> int:
-        servers = (server_of(member) for member in self._pools.lan.core.members)
+        servers = (server_of(member) for member in self._pools.lan.core.members.servers())
         return sum(server is not None and server.datacenter == self._datacenter for server in servers)
 
     def register(self, registration: RegisterRequest) -> None:

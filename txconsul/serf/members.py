@@ -88,6 +88,7 @@ class MemberStates:
 
     @ivar failed: names of failed members, in the order of their failures.
     @ivar left: names of members that left.
+    @ivar alive_count: the number of members with the status alive.
     """
 
     #: The most intents about unknown nodes. A pool has few; the limit stops invented ones from filling the memory.
@@ -107,6 +108,7 @@ class MemberStates:
         self._intent_timeout = intent_timeout
         self.failed: dict[str, None] = {}
         self.left: dict[str, None] = {}
+        self.alive_count = 0
 
     def __len__(self) -> int:
         return len(self._known)
@@ -117,6 +119,10 @@ class MemberStates:
     def servers(self) -> list[Member]:
         """The members with the role of a server. The cost does not depend on the number of others."""
         return [known.member for known in self._servers.values()]
+
+    def _store(self, known: _Known, member: Member) -> None:
+        self.alive_count += (member.status is MemberStatus.ALIVE) - (known.member.status is MemberStatus.ALIVE)
+        known.member = member
 
     def _index_role(self, known: _Known) -> None:
         if known.member.tags.get("role") == SERVER_ROLE:
@@ -144,13 +150,14 @@ class MemberStates:
         known = self._known.get(member.name)
         if known is None:
             known = self._known[member.name] = _Known(member)
+            self.alive_count += member.status is MemberStatus.ALIVE
             intent = self._intents.get(member.name)
             if intent is not None:
                 known.l_time = intent[1]
                 if intent[0] is Intent.LEAVE:
-                    known.member = replace(member, status=MemberStatus.LEAVING)
+                    self._store(known, replace(member, status=MemberStatus.LEAVING))
         else:
-            known.member = member
+            self._store(known, member)
             self.failed.pop(member.name, None)
             self.left.pop(member.name, None)
         self._index_role(known)
@@ -165,7 +172,7 @@ class MemberStates:
         known = self._known.get(member.name)
         if known is None:
             return None
-        known.member = replace(member, status=known.member.status)
+        self._store(known, replace(member, status=known.member.status))
         self._index_role(known)
         return known.member
 
@@ -180,7 +187,7 @@ class MemberStates:
         if known is None or known.member.status not in (MemberStatus.LEAVING, MemberStatus.ALIVE):
             return None
         left = has_left or known.member.status is MemberStatus.LEAVING
-        known.member = replace(known.member, status=MemberStatus.LEFT if left else MemberStatus.FAILED)
+        self._store(known, replace(known.member, status=MemberStatus.LEFT if left else MemberStatus.FAILED))
         known.gone_at, known.guessed = now, False
         (self.left if left else self.failed)[name] = None
         return known.member
@@ -199,7 +206,7 @@ class MemberStates:
             return IntentOutcome.OLD
         known.l_time, known.guessed = l_time, False
         if known.member.status is MemberStatus.LEAVING:
-            known.member = replace(known.member, status=MemberStatus.ALIVE)
+            self._store(known, replace(known.member, status=MemberStatus.ALIVE))
         return IntentOutcome.NEW
 
     def receive_leave(
@@ -224,9 +231,9 @@ class MemberStates:
         known.l_time = l_time
         known.guessed = guessed and (known.guessed or known.member.status is MemberStatus.ALIVE)
         if known.member.status is MemberStatus.ALIVE:
-            known.member = replace(known.member, status=MemberStatus.LEAVING)
+            self._store(known, replace(known.member, status=MemberStatus.LEAVING))
         elif known.member.status is MemberStatus.FAILED:
-            known.member = replace(known.member, status=MemberStatus.LEFT)
+            self._store(known, replace(known.member, status=MemberStatus.LEFT))
             self.failed.pop(name, None)
             self.left[name] = None
             return IntentOutcome.FORCED
@@ -254,7 +261,10 @@ class MemberStates:
         self.left.pop(name, None)
         self._servers.pop(name, None)
         known = self._known.pop(name, None)
-        return None if known is None else known.member
+        if known is None:
+            return None
+        self.alive_count -= known.member.status is MemberStatus.ALIVE
+        return known.member
 
     def reap(self, now: float, failed_for: Callable[[Member], float], left_for: float) -> list[Member]:
         """

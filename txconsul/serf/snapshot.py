@@ -221,6 +221,8 @@ class Snapshot:
 def _alive_line(name: str, address: Address) -> bytes:
     """The line of an alive member."""
     addr, port = address
+    if len(addr) == 4:  # much faster, and a start writes a line for each member
+        return b"%s%s %d.%d.%d.%d:%d\n" % (_ALIVE, _encode(name), *addr, port)
     return b"%s%s %s\n" % (_ALIVE, _encode(name), join_address(ip_address(addr), port).encode())
 
 
@@ -231,7 +233,7 @@ def _can_be_written(member: Member) -> bool:
 
 def _address(member: Member) -> Address:
     """A member's address. IPv4 mapped into IPv6 becomes IPv4, as in Go."""
-    return unmapped(ip_address(member.addr)).packed, member.port
+    return member.addr if len(member.addr) == 4 else unmapped(ip_address(member.addr)).packed, member.port
 
 
 def _read_address(text: bytes) -> Address | None:

@@ -200,7 +200,8 @@ class MemberHistory:
         others = [member for member in self._group() if member.id != server.id]
         if not server.read_replica and not self._zone_tag():
             return sum(member.suffrage == Suffrage.VOTER for member in others)
-        replicas = {one.id for one in map(server_of, self._pool.core.members) if one is not None and one.read_replica}
+        servers = map(server_of, self._pool.core.members.servers())
+        replicas = {one.id for one in servers if one is not None and one.read_replica}
         return sum((member.id in replicas) == server.read_replica for member in others)
 
     def _on_left(self, server: ServerParts) -> None:

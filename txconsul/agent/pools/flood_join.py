@@ -44,7 +44,7 @@ class FloodJoin(PeriodicService):
                 self._join(server)
 
     def _act(self) -> None:
-        for member in self._lan.core.members:
+        for member in self._lan.core.members.servers():
             server = server_of(member) if member.status is MemberStatus.ALIVE else None
             if server is not None:
                 self._join(server)

@@ -1,7 +1,7 @@
 """
 Metrics of an agent's gossip pools, with the names of Serf, memberlist and Consul.
 
-Each packet costs only a few additions. Members are counted when the metrics are read.
+Each packet costs only a few additions.
 
 Source: Consul's "Agent telemetry reference".
 """
@@ -146,10 +146,10 @@ class PoolMetrics(PeriodicService):
             for state, label in _STATES.items():
                 yield Gauge("memberlist.node.instances", counts[state], (("network", network), ("node_state", label)))
         lan = self._pools.lan.node
-        alive = [member for member in lan.members if member.status is MemberStatus.ALIVE] if lan is not None else []
-        servers = sum(1 for member in alive if member.tags.get("role") == "consul")
+        alive = 0 if lan is None else lan.members.alive_count
+        servers = 0 if lan is None else sum(one.status is MemberStatus.ALIVE for one in lan.members.servers())
         yield Gauge("members.servers", servers, self._labels)
-        yield Gauge("members.clients", len(alive) - servers, self._labels)
+        yield Gauge("members.clients", alive - servers, self._labels)
 
 
 def _node_counter(pool: GossipPool, name: str) -> int:
