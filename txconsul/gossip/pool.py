@@ -34,6 +34,7 @@ from txconsul.serf import outputs as serf
 from txconsul.serf.coalesce import Coalescer, MemberCoalescer, UserEventCoalescer
 from txconsul.serf.keyring_queries import KeyResults
 from txconsul.serf.members import Member
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.node import SerfNode
 from txconsul.serf.rejoining import RejoinRule
 from txconsul.serf.settings import Settings
@@ -47,6 +48,10 @@ T = TypeVar("T")
 
 #: How long a joining node waits for one member, such as one of its snapshot, before it also tries the next.
 REJOIN_OVERLAP_SECONDS = 1.0
+#: The seconds in which a response to a join usually begins, and what each member of the pool adds to them.
+RESPONSE_SECONDS, RESPONSE_SECONDS_PER_MEMBER = 0.25, 0.0002
+#: A node that knows less than this share of its snapshot may have joined a member that was itself still joining.
+KNOWN_SHARE_MIN = 0.9
 
 _log = Logger()
 
@@ -69,6 +74,7 @@ class GossipPool(Service):
     @ivar ping, refused_by: see L{GossipProtocol}.
     @ivar receive_packet: takes a packet that has arrived at another port, and its sender's host and port.
     @ivar accept_stream: takes the peer's address of such a stream, and returns its protocol; None if it is refused.
+    @ivar join_count: how many joins through other nodes have succeeded.
     @ivar state_bytes: the size of the last state that was sent (C{local}) and received (C{remote}).
     """
 
@@ -164,6 +170,8 @@ class GossipPool(Service):
         self._coalescers = _coalescers(settings, clock, self._deliver)
         self._driver: Driver | None = None
         self._joins: dict[int, Deferred[None]] = {}
+        self.join_count = 0
+        self._own_address: Address | None = None
         self._rejoin_pause: Deferred[None] | None = None
         self._key_queries = KeyQueries(self.do, self._keyring_file)
         self._left: list[Deferred[None]] = []
@@ -202,6 +210,7 @@ class GossipPool(Service):
             rejoining=self._rejoining,
             stored_addresses=self.missing_members,
         )
+        self._own_address = node.swim.me.address
         node.swim.uses_udp = self._protocol.queues is None and self._protocol.by_name is None
         outputs: Mapping[type, Callable[[Any], object]] = {
             serf.MemberEvent: self._on_pool_event,
@@ -281,10 +290,27 @@ class GossipPool(Service):
 
     def missing_members(self) -> dict[str, Address]:
         """The addresses of the members in the snapshot file that this node has not heard of since its start."""
-        stored = {} if self._snapshot is None else self._snapshot.state.members
-        return {name: address for name, address in stored.items() if self.core.members.get(name) is None}
+        return {name: address for name, address in self._stored.items() if self.core.members.get(name) is None}
+
+    @property
+    def _stored(self) -> Mapping[str, Address]:
+        return {} if self._snapshot is None else self._snapshot.state.members
+
+    @property
+    def has_fetched_state(self) -> bool:
+        """Whether this node has got the members by a join. Packets tell it only of a few."""
+        return self.join_count > 0 and len(self.core.members) >= KNOWN_SHARE_MIN * len(self._stored)
 
     # ---- operations ----
+
+    def wait_for_turn(self, *, after_new_joins: bool = False) -> Deferred[None]:
+        """
+        Wait, for a bounded time, while the response to one of this node's joins is read or merged.
+
+        @param after_new_joins: also give the joins that have just begun up to a second to get a response.
+        """
+        seconds = min(RESPONSE_SECONDS + RESPONSE_SECONDS_PER_MEMBER * len(self._stored), REJOIN_OVERLAP_SECONDS)
+        return self._protocol.turns.wait(seconds if after_new_joins else 0.0)
 
     def join(
         self, host: str, port: int, *, ignore_old: bool = False, name: str = "", is_automatic: bool = False
@@ -302,6 +328,7 @@ class GossipPool(Service):
         number = self.do(
             lambda node, now: node.join(to, now, ignore_old=ignore_old, name=name, is_automatic=is_automatic)
         )
+        self._protocol.turns.started(number, to)
         joined = self._joins[number] = Deferred()
         return joined
 
@@ -404,7 +431,7 @@ class GossipPool(Service):
     @inlineCallbacks
     def _rejoin(self, members: Mapping[str, Address]) -> Generator[Deferred[Any], Any, None]:
         """
-        Join through the members in the snapshot file, until one can be joined. An attempt that takes long goes on
+        Join through the members in the snapshot file, until one can be joined. An attempt without a response goes on
         beside the next one, so that the members of a lost datacenter do not each cost a timeout.
         """
         others = [(name, *address) for name, address in members.items()]
@@ -420,9 +447,18 @@ class GossipPool(Service):
             failure.trap(JoinFailed)
             _log.info("Cannot rejoin through {name}: {error}", name=name, error=failure.value)
 
+        earlier_joins = self.join_count
         for name, addr, port in others:
+            self._rejoin_pause = self.wait_for_turn()
+            try:
+                yield self._rejoin_pause
+            except CancelledError:
+                return
             if joined or self.core.is_leaving:
                 return
+            known = self.core.members.get(name)
+            if self.join_count > earlier_joins and known is not None and known.status is MemberStatus.ALIVE:
+                return  # another join has led to the pool of this member
             attempt = self.join(host_of(addr), port, name=name, is_automatic=True)
             attempts.append(attempt.addCallbacks(on_joined, on_failed, (name,), {}, (name,)))
             pause = self._rejoin_pause = deferLater(self.clock, REJOIN_OVERLAP_SECONDS)
@@ -490,7 +526,9 @@ class GossipPool(Service):
         if ended.problem:
             joined.errback(JoinFailed(ended.problem))
         else:
+            self.join_count += ended.to != self._own_address
             joined.callback(None)
+        self._protocol.turns.ended(ended.number)
 
     def _on_left(self, _: serf.Left) -> None:
         waiting, self._left = self._left, []

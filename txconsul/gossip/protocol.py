@@ -20,6 +20,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.driver import TimeSlicer
+from txconsul.gossip.join_turns import JoinTurns
 from txconsul.interfaces import IMemberTransport, INetwork, IQueuedDatagramTransport
 from txconsul.language.ip_addresses import unmapped
 from txconsul.net.dial_errors import dial_error
@@ -106,6 +107,7 @@ class GossipProtocol(DatagramProtocol):
         self.clock: IReactorTime = network.clock
         self.log = ThrottledLog(self.clock, "txconsul.gossip")
         self.streams: dict[GossipStream, None] = {}
+        self.turns = JoinTurns(self.clock)
         self.counts: Counter[str] = Counter()
         self.state_bytes = {"local": 0, "remote": 0}
         self.queues: IQueuedDatagramTransport | None = None
@@ -155,6 +157,7 @@ class GossipProtocol(DatagramProtocol):
 
         @return: a Deferred that fires when nothing is received any more.
         """
+        self.turns.stop()
         for stream in list(self.streams):
             stream.abandon()
         for work in list(self._running):
@@ -460,12 +463,14 @@ class OutgoingStream(GossipStream):
             self._owner.run(self._read_response(data))
 
     def _read_response(self, data: bytes) -> Steps[None]:
+        self._owner.turns.reading(self._request)
         try:
             response = yield from self.read(data)
         except BadGossip as error:
             self._fail(str(error))
             self.transport.abortConnection()
             return
+        self._owner.turns.has_read(self._request, is_complete=response is not None)
         if response is not None:
             self._report_once(lambda: self._owner.response_received(self._request, response))
             self.transport.loseConnection()

@@ -33,6 +33,7 @@ from txconsul.gossip.protocol import host_of
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
 
 #: The default of C{retry_interval}. With a longer one, users want few attempts, so the search leaves C{retry_join} out.
@@ -101,17 +102,23 @@ def configured_joins(
         has_tried = True
         # The stored addresses of auto_config may be outdated, which is no fault if the servers were found.
         if configuration.auto_config.enabled and not pools.is_lost():
-            alive = (member for member in pools.lan.core.members if member.status is MemberStatus.ALIVE)
+            alive = (member for member in pools.lan.core.members.servers() if member.status is MemberStatus.ALIVE)
             known = [join_address(host_of(one.addr), one.port) for one in alive if server_of(one) is not None]
             addresses = list(dict.fromkeys([*known, *addresses]))
-        return pools.join(addresses, is_automatic=is_repeat and bool(pools.own_cluster.id)).addCallback(finish_join)
+        is_automatic = is_repeat and bool(pools.own_cluster.id)
+        return pools.join(addresses, is_automatic=is_automatic, takes_turns=True).addCallback(finish_join)
 
     def joins_again() -> bool:
         return is_lost() and (bool(pools.own_cluster.id) or not has_cluster())
 
     lan_join: RetryJoin = RetryJoin(settings, find, join_lan, joins_again, clock, exhausted, is_found=is_found)
     lan_join.setServiceParent(joins)
-    pools.listen(lambda pool, event: lan_join.pool_changed() if pool is pools.lan else None)
+
+    def on_event(pool: GossipPool, event: Event) -> None:
+        if pool is pools.lan and not (isinstance(event, MemberEvent) and server_of(event.member) is None):
+            lan_join.pool_changed()
+
+    pools.listen(on_event)
     entries = configuration.retry_join if configuration.retry_interval <= SEARCH_INTERVAL_MAX else ()
     sources = [
         *(entry_source(entry, configuration.serf_lan_bind.port, network, find) for entry in entries),
@@ -139,7 +146,7 @@ def configured_joins(
         wan_join: RetryJoin = RetryJoin(
             settings,
             find,
-            lambda addresses: pools.join(addresses, wan=True, is_automatic=wan_join.was_complete),
+            lambda addresses: pools.join(addresses, wan=True, is_automatic=wan_join.was_complete, takes_turns=True),
             lambda: bool(missing()),
             clock,
             exhausted,

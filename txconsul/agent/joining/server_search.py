@@ -22,7 +22,7 @@ from txconsul.agent.joining.discovery import is_discovered
 from txconsul.agent.joining.retry_join import Find
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.timers import in_background
+from txconsul.agent.timers import cancel, in_background
 from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool, JoinFailed
@@ -57,7 +57,8 @@ _log = Logger("txconsul.agent.joining")
 class ServerSearch(Service):
     """
     Each round tries the stored addresses, those of failed servers and of Serf's snapshot, and then the configured ones.
-    It does not wait for the round before, since an attempt at a silent host takes long.
+    It does not wait for the round before, since an attempt at a silent host takes long. It waits while a
+    response is read or merged.
 
     L{txconsul.serf.rejoining} decides whether an address is joined. While the agent waits before it follows another
     cluster, each round asks that cluster again, and also the former members of the agent's own.
@@ -92,7 +93,8 @@ class ServerSearch(Service):
         self._warnings = warnings
         self._rng = rng
         self._joined = joined
-        self._alarm = Alarm(pools.lan.clock, self._search)
+        self._alarm = Alarm(pools.lan.clock, self._search_in_turn)
+        self._turn: Deferred[None] | None = None
         self._asking: dict[AddressSource, Deferred[None]] = {}
         self._is_scheduled = self._was_lost = self._was_waiting = False
         #: When to warn of the missing servers; infinite after the warning, and None while there is a server.
@@ -108,6 +110,7 @@ class ServerSearch(Service):
         """Stop searching."""
         super().stopService()
         self._alarm.close()
+        cancel(self._turn)
         for asking in [*self._asking.values()]:
             asking.cancel()
 
@@ -144,6 +147,14 @@ class ServerSearch(Service):
         alive = 0 if self._was_waiting else len(members) - len(members.failed) - len(members.left)
         self._is_scheduled = True
         self._alarm.start(ROUND_SECONDS + self._rng.random() * (1 + alive * SECONDS_PER_MEMBER))
+
+    def _search_in_turn(self) -> None:
+        async def search() -> None:
+            await self._pools.lan.wait_for_turn(after_new_joins=True)
+            self._search()
+
+        if self._turn is None or self._turn.called:
+            self._turn = in_background(search(), _log, "A search for servers failed")
 
     def _search(self) -> None:
         lan, is_alone = self._pools.lan, self._pools.is_lost()
@@ -201,6 +212,7 @@ class ServerSearch(Service):
     async def _ask(self, source: AddressSource) -> None:
         with suppress(TxconsulError):
             addresses = await source()
+            await self._pools.lan.wait_for_turn()
             if self._has_cluster() and not self._pools.own_cluster.id:
                 known = {member.address for member in self._pools.lan.core.members.servers()}
                 addresses = [(host, port) for host, port in addresses if (addr_of(host), port) in known]

@@ -8,8 +8,10 @@ the configuration, since any HTTP client may send a join request.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from random import Random
+from typing import TypeVar
 
-from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.defer import Deferred, DeferredList, succeed
 from twisted.internet.error import DNSLookupError
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
@@ -22,6 +24,8 @@ from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.net.dial_errors import lookup_error
 from txconsul.net.lookups import names_of_members
+
+T = TypeVar("T")
 
 _log = Logger("txconsul.agent.joining")
 
@@ -72,6 +76,8 @@ async def join_all(
     clock: IReactorTime,
     *,
     nameserver: Nameserver | None = None,
+    wait_for_turn: Callable[[], Awaitable[None]] = lambda: succeed(None),
+    random: Random | None = None,
 ) -> int:
     """
     Join through all given addresses, one after the other, to learn the members that each of them knows. An attempt
@@ -79,6 +85,8 @@ async def join_all(
 
     @param addresses: see L{parse}.
     @param join: joins through the agent at an IP address and a port; its failure gives the reason.
+    @param wait_for_turn: is awaited before each attempt.
+    @param random: chooses the first address, also among those of a name; None keeps their order.
     @return: the number of agents that were joined.
     @raise CannotJoin: there were none.
     """
@@ -96,20 +104,26 @@ async def join_all(
             joined += 1
 
     attempts: list[Deferred[None]] = []
-    for address in addresses:
+    for address in _rotated(addresses, random):
         try:
             resolved = await resolve(network, address, default_port, nameserver=nameserver)
         except (BadAddress, CannotResolve) as error:
             problems.append(f"Failed to resolve {address}: {error}")
             _log.warn("{problem}", problem=problems[-1])
             continue
-        for host, port in resolved:
+        for host, port in _rotated(resolved, random):
+            await wait_for_turn()
             attempts.append(Deferred.fromCoroutine(attempt(host, port)))
             await _end_or_overlap(attempts[-1], clock)
     await DeferredList(attempts)
     if not joined and problems:
         raise CannotJoin(several(problems))
     return joined
+
+
+def _rotated(items: Sequence[T], random: Random | None) -> list[T]:
+    start = random.randrange(len(items)) if random is not None and len(items) > 1 else 0
+    return [*items[start:], *items[:start]]
 
 
 def _end_or_overlap(attempt: Deferred[None], clock: IReactorTime) -> Deferred[None]:

@@ -21,6 +21,7 @@ from twisted.internet.error import CannotListenError
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.pools.client_join import ClientJoin
 from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
 from txconsul.agent.pools.join_addresses import join_all
@@ -346,20 +347,24 @@ class Pools(ReportingMultiService):
             return False
         others = (
             member
-            for member in pool.core.members
+            for member in pool.core.members.servers()
             if member.status is MemberStatus.ALIVE and member.name != pool.core.name
         )
         return all(server is None or server.read_replica for server in map(server_of, others))
 
     # ---- commands ----
 
-    def join(self, addresses: Sequence[str], *, wan: bool = False, is_automatic: bool = False) -> Deferred[int]:
+    def join(
+        self, addresses: Sequence[str], *, wan: bool = False, is_automatic: bool = False, takes_turns: bool = False
+    ) -> Deferred[int]:
         """
         Join a pool through all given addresses. Earlier user events are ignored.
 
         @param addresses: see L{join_all}; the default port is that of this agent's own pool.
         @param wan: join the WAN pool.
         @param is_automatic: see L{GossipPool.join}.
+        @param takes_turns: wait for the agent's other joins. A client agent also starts at a random address, and skips
+            some, which count as joined; see L{ClientJoin}.
         @return: a Deferred firing with the number of agents that were joined. It fails with
             L{CannotJoin<txconsul.agent.pools.join_addresses.CannotJoin>} if there were none, or L{InvalidRequest} if
             this agent does not have the pool.
@@ -377,14 +382,15 @@ class Pools(ReportingMultiService):
             pool, port = self.wan, configuration.serf_wan_bind.port
         area = "WAN" if wan else "LAN"
         self._log.info("({area}) joining: {addresses}", area=area, addresses=", ".join(addresses))
-        joining = join_all(
-            self._network,
-            addresses,
-            port,
-            lambda host, port: pool.join(host, port, ignore_old=True, is_automatic=is_automatic),
-            pool.clock,
-            nameserver=self._nameserver(),
-        )
+        join_by = partial(join_all, self._network, addresses, port, clock=pool.clock, nameserver=self._nameserver())
+        join = partial(pool.join, ignore_old=True, is_automatic=is_automatic)
+        if not takes_turns:
+            joining = join_by(join)
+        elif configuration.server:
+            joining = join_by(join, wait_for_turn=pool.wait_for_turn)
+        else:
+            client = ClientJoin(pool, is_automatic=is_automatic)
+            joining = join_by(client.join, wait_for_turn=client.wait_for_turn, random=self._random)
 
         def log_join(count: int) -> int:
             self._log.info("({area}) joined {count} nodes", area=area, count=count)

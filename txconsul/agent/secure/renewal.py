@@ -184,7 +184,7 @@ class CredentialsRenewal(Service):
 
     async def _join_quietly(self, addresses: list[str]) -> None:
         with suppress(TxconsulError):  # the search for servers goes on
-            await self._pools.join(addresses)
+            await self._pools.join(addresses, takes_turns=True)
 
     # ---- deciding ----
 
