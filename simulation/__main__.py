@@ -12,7 +12,7 @@ from twisted.logger import globalLogBeginner, textFileLogObserver
 
 from simulation.agents import AgentsWorld
 from simulation.datacenters.world import DatacentersWorld
-from simulation.gossip_experiments import EXPERIMENTS
+from simulation.gossip_experiments.experiments import EXPERIMENTS
 from simulation.links.world import LinksWorld
 from simulation.nodes import NodesWorld
 from simulation.ordinary.world import OrdinaryWorld

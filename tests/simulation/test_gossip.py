@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from simulation import gossip_changes as changes
-from simulation import gossip_experiments as experiments
 from simulation.__main__ import main
 from simulation.gossip import GossipWorld, address_of
+from simulation.gossip_experiments import changes, experiments
 from tests import long_search, slow, tries
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.settings import Settings

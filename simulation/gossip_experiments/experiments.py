@@ -15,8 +15,8 @@ from statistics import median
 from msgspec.structs import replace
 
 from simulation.gossip import GossipWorld
-from simulation.gossip_changes import grown_pool, pool_with_new_rack, report_change, restarted_pool
-from simulation.gossip_churn import measure_pruning, measure_replacement
+from simulation.gossip_experiments.changes import grown_pool, pool_with_new_rack, report_change, restarted_pool
+from simulation.gossip_experiments.churn import measure_pruning, measure_replacement
 from txconsul.swim.messages import MemberState
 from txconsul.swim.outputs import LogLine, MemberChange, MemberChanged
 from txconsul.swim.timing import LAN, GossipTiming, suspicion_minimum

@@ -1,0 +1,1 @@
+"""Experiments with gossip pools in virtual time."""
