@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred, DeferredList, succeed
 from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.ignored_settings import IgnoredSettings
+from txconsul.agent.doctor.measuring.datacenter_turns import DatacenterTurns
 from txconsul.agent.doctor.member_history import known_server
 from txconsul.agent.doctor.own_obstacle import obstacle_in
 from txconsul.agent.doctor.reporter import Reporter, servers_in
@@ -47,7 +48,7 @@ from txconsul.net.shared_results import SharedResults
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
-from txconsul.records.operator.datacenter_links import ReplicationState
+from txconsul.records.operator.datacenter_links import NOT_COPYING, ReplicationState
 from txconsul.records.operator.doctor import (
     AgentReport,
     Diagnosis,
@@ -109,6 +110,7 @@ class Examiner:
         self._ignored_settings = IgnoredSettings(context)
         self._start_times = StartTimes()
         self._asked_at = -inf
+        self._turns = DatacenterTurns()
         self._diagnoses: SharedResults[Diagnosis] = SharedResults(
             self._clock, lambda _: SHARED_SECONDS, REPORT_SECONDS + SHARED_SECONDS
         )
@@ -125,17 +127,26 @@ class Examiner:
         If a sign lasts, the server runs the doctor by itself and records the findings for C{/v1/txconsul/timeline}.
         """
         # A recent request for a diagnosis counts as a sign, because some faults show no other sign.
-        was_asked = self._clock.seconds() - self._asked_at < _ASKED_SECONDS
-        return self._reporter.signs_of_trouble() + ([("asked",)] if was_asked else [])
+        return self._reporter.signs_of_trouble() + ([("asked",)] if self._was_asked() else [])
+
+    def _was_asked(self) -> bool:
+        return self._clock.seconds() - self._asked_at < _ASKED_SECONDS
 
     async def examine_alone(self) -> Diagnosis:
         """
         Return a diagnosis of this datacenter that this server makes by itself, without a user's request or token.
 
         The diagnosis uses everything that this server knows. Other servers contribute only facts that need no ACL
-        permission.
+        permission. Other datacenters take turns, unless a user has just asked for a diagnosis.
         """
-        return await self._examine(None, ALLOW_ALL)
+        reporter, skipped = self._reporter, frozenset[str]()
+        if not self._was_asked():
+            failing = reporter.outcomes.failing() | {one.datacenter for one in self._routing.router.suspected.values()}
+            skipped = self._turns.next_skipped(self._routing.other_datacenters(), failing)
+            if reporter.replication().state == NOT_COPYING:  # the primary may be the cause
+                skipped -= {reporter.primary}
+        diagnosis = await self._examine(None, ALLOW_ALL, skipped)
+        return replace(diagnosis, findings=self._turns.complete(diagnosis.findings, skipped))
 
     async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
         """
@@ -233,7 +244,9 @@ class Examiner:
 
     # ---- this datacenter ----
 
-    async def _examine(self, token: str | None, authorizer: Authorizer) -> Diagnosis:
+    async def _examine(
+        self, token: str | None, authorizer: Authorizer, skipped: frozenset[str] = frozenset()
+    ) -> Diagnosis:
         """Collect the reports of this agent and of all servers, and evaluate them."""
         servers, members = _without_replaced(self._reporter.servers()), list(self._pools.lan.core.members)
         clocks, asked_at = {self._context.own_name: 0}, self._wall_ns()
@@ -251,7 +264,7 @@ class Examiner:
         searched = () if token is None else members
         searching = Deferred.fromCoroutine(self._ignored_settings.ignoring_agents(token or "", searched))
         ignoring = within(REPORT_SECONDS, self._clock, searching).addErrback(_to_message)
-        own = await self._reporter.report(authorizer)
+        own = await self._reporter.report(authorizer, skipped)
         responses = [response for _, response in await DeferredList(requests)]
         found = await ignoring
         own = replace(own, links=self._reporter.links.results())  # more may be known by now

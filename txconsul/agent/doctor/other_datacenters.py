@@ -62,15 +62,17 @@ class OtherDatacenters:
             context.clock, lambda _: SHARED_SECONDS, 2 * ASK_SECONDS
         )
 
-    def links(self) -> Deferred[list[DatacenterLink]]:
+    def links(self, skipped: frozenset[str]) -> Deferred[list[DatacenterLink]]:
         """
         Ask every other datacenter for its state, and return one record per datacenter, sorted by name. A client agent
         returns an empty list.
 
         Each record has the datacenter's numbers of servers, the name of its primary datacenter, and whether its
         replication works. Its fields for probe results are left empty.
+
+        @param skipped: the datacenters that are not asked. Their replication is unknown.
         """
-        return self._rounds.get(None, self._ask_all)
+        return self._rounds.get(skipped, lambda: self._ask_all(skipped))
 
     async def same_named(self) -> tuple[NamedCluster, ...]:
         """
@@ -90,7 +92,7 @@ class OtherDatacenters:
             clusters.setdefault((server.datacenter, id), []).append(server.short_name)
         return tuple([NamedCluster(datacenter=dc, servers=tuple(sorted(names))) for (dc, _), names in clusters.items()])
 
-    def _ask_all(self) -> Deferred[list[DatacenterLink]]:
+    def _ask_all(self, skipped: frozenset[str]) -> Deferred[list[DatacenterLink]]:
         wan = self._pools.wan
         servers: dict[str, list[ServerParts]] = {}
         for server in map(server_of, () if wan is None or wan.node is None else wan.node.members):
@@ -101,7 +103,7 @@ class OtherDatacenters:
         servers.pop(self._context.status.datacenter, None)
         choices = sorted(self._primaries(), key=lambda choice: len(choice.servers))
         primaries = {choice.datacenter: choice.primary for choice in choices}
-        links = [self._link(name, servers[name], primaries.get(name, "")) for name in sorted(servers)]
+        links = [self._link(name, servers[name], primaries.get(name, ""), name in skipped) for name in sorted(servers)]
         return gatherResults([Deferred.fromCoroutine(link) for link in links], consumeErrors=True)
 
     def _unseen(self) -> set[str]:
@@ -112,16 +114,17 @@ class OtherDatacenters:
             return set()
         return {known.name for known in cluster.datacenters} - {one.tags.get("dc", "") for one in wan.node.members}
 
-    async def _link(self, name: str, servers: Sequence[ServerParts], primary: str) -> DatacenterLink:
+    async def _link(self, name: str, servers: Sequence[ServerParts], primary: str, is_skipped: bool) -> DatacenterLink:
         alive = [server for server in servers if server.status is MemberStatus.ALIVE]
         is_primary = name == (primary or self._context.primary)
+        unasked = ReplicationState(state=NOTHING_TO_COPY if is_primary else COPYING_UNKNOWN)
         return DatacenterLink(
             name=name,
             primary=primary,
             is_primary=is_primary,
             servers=len(servers),
             alive_servers=len(alive),
-            replication=ReplicationState(state=NOTHING_TO_COPY) if is_primary else await self._replication(name, alive),
+            replication=unasked if is_primary or is_skipped else await self._replication(name, alive),
         )
 
     async def _replication(self, name: str, alive: Sequence[ServerParts]) -> ReplicationState:

@@ -145,12 +145,14 @@ class Probes:
         self._reads: SharedResults[bool] = SharedResults(self._clock, lambda _: RESULT_SECONDS, 2 * PROBE_SECONDS)
         self._latest: Mapping[tuple[str, str], _Latest] = {}
 
-    def run(self) -> Deferred[tuple[ProbeResult, ...]]:
+    def run(self, skipped: frozenset[str] = frozenset()) -> Deferred[tuple[ProbeResult, ...]]:
         """
         Run all probes of this agent, such as a write and a read, and return their results. This takes at most
         L{PROBE_SECONDS}, and the Deferred does not fail.
+
+        @param skipped: the datacenters that are not called. Their result is unknown, and their gauges stay.
         """
-        return self._rounds.get(None, lambda: Deferred.fromCoroutine(self._run()))
+        return self._rounds.get(skipped, lambda: Deferred.fromCoroutine(self._run(skipped)))
 
     def can_read(self) -> Deferred[bool]:
         """
@@ -181,6 +183,10 @@ class Probes:
                 labels = (("name", result.name), ("subject", result.subject))
                 yield Gauge("probe.failing", int(result.state == PROBE_FAILED), labels[: 2 if result.subject else 1])
 
+    def failing(self) -> set[str]:
+        """Return the subjects of the probes that ran recently and failed. A subject may be empty."""
+        return {dict(gauge.labels).get("subject", "") for gauge in self.gauges() if gauge.value}
+
     def commit(self) -> Deferred[CommittedEntry]:
         """Return a Deferred that fires when this server, which must be the leader, has committed a Raft entry."""
         assert self._commits is not None
@@ -202,14 +208,15 @@ class Probes:
 
     # ---- one round ----
 
-    async def _run(self) -> tuple[ProbeResult, ...]:
-        outcomes = await DeferredList([Deferred.fromCoroutine(probe) for probe in self._start()])
+    async def _run(self, skipped: frozenset[str]) -> tuple[ProbeResult, ...]:
+        outcomes = await DeferredList([Deferred.fromCoroutine(probe) for probe in self._start(skipped)])
         results = [self._with_start(result) for _, some in outcomes for result in some]
         now = self._clock.seconds()
-        self._latest = {(result.name, result.subject): _Latest(result, now) for result in results}
-        return tuple(results)
+        kept = {key: latest for key, latest in self._latest.items() if latest.result.subject in skipped}
+        self._latest = kept | {(result.name, result.subject): _Latest(result, now) for result in results}
+        return (*results, *[ProbeResult(name=DATACENTER, subject=one, state=PROBE_UNKNOWN) for one in sorted(skipped)])
 
-    def _start(self) -> Iterator[Coroutine[Any, Any, list[ProbeResult]]]:
+    def _start(self, skipped: frozenset[str]) -> Iterator[Coroutine[Any, Any, list[ProbeResult]]]:
         server = as_server(self._context)
         if self._consensus is not None:
             yield self._probe_write(self._consensus)
@@ -224,7 +231,8 @@ class Probes:
                 yield self._probe(LOGIN, partial(self._reach_provider, server.acl.methods, method), method.name)
         choices = self._primaries()
         for name in server.other_datacenters():
-            yield self._probe_datacenter(name)
+            if name not in skipped:
+                yield self._probe_datacenter(name)
             yield self._probe(SAME_PRIMARY, partial(self._compare_primaries, name, choices), name)
 
     async def _probe(

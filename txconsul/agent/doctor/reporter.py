@@ -184,10 +184,12 @@ class Reporter:
         """Return the servers of this datacenter that have not left, sorted by name."""
         return servers_in(self._pools.lan.core.members, self._configuration.datacenter)
 
-    async def report(self, authorizer: Authorizer) -> AgentReport:
+    async def report(self, authorizer: Authorizer, skipped: frozenset[str] = frozenset()) -> AgentReport:
         """
         Run the probes and try the ports of all servers, then return this agent's full report for the doctor. The report
         has only the names that C{authorizer} may read.
+
+        @param skipped: the datacenters that are not called.
         """
         configuration, servers = self._configuration, self.servers()
         name = configuration.node_name
@@ -196,11 +198,11 @@ class Reporter:
         entering = Deferred.fromCoroutine(self._entrances(authorizer))
         self._compare_files()  # in the same thread as the measurement, so it ends before that
         measuring = self._disk_usage.measure()
-        pinging, measuring_links = Deferred.fromCoroutine(self._ping_again()), self.links.measure()
+        pinging, measuring_links = Deferred.fromCoroutine(self._ping_again()), self.links.measure(skipped)
         searching = Deferred.fromCoroutine(self._find_obstacle())
         clients, missed = self.clients, self._missed_servers()
         summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
-        probing, asking = self.outcomes.run(), self._datacenters.links()
+        probing, asking = self.outcomes.run(skipped), self._datacenters.links(skipped)
         comparing = Deferred.fromCoroutine(self._datacenters.same_named())
         closed = await self.ports.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE],
@@ -395,7 +397,7 @@ class Reporter:
             "refused": self._refused,
             "restored objects": self._restored is not None and self._restored.has_failures,
             "disk": self.outcomes.unfinished(),
-            "probe": any(gauge.value for gauge in self.outcomes.gauges()),
+            "probe": self.outcomes.failing(),
             "pings": self._pools.lan.core.swim.unanswered,
         }
         return [

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.logger import Logger
 
+from txconsul.acl.shared_rate import TokenBucket
 from txconsul.agent.timeline.events import MemberTransition, check_events, member_events
 from txconsul.agent.timeline.findings import ENDED_MAX, FindingHistory
 from txconsul.agent.timeline.load import LoadHistory
@@ -39,6 +40,8 @@ from txconsul.steps import Steps
 RARE_MAX, MEMBERS_MAX = 200, 5000
 #: The pauses between examinations that find nothing new.
 PAUSES = Backoff(20, 300)
+#: The most examinations each second, and in a burst. Under overload, signs and findings never stop changing.
+EXAMINATION_RATE, EXAMINATION_BURST = 1 / 60, 6
 #: For so many seconds after its start, a server learns of members that have been there before.
 _LEARNING_SECONDS = 60
 _MEMBER_KINDS = {
@@ -83,6 +86,7 @@ class TimelineRecorder(Service, Observer):
         self._examined_signs = self._last_signs
         self._unchanged = 0
         self._due = 0.0
+        self._allowed = TokenBucket(EXAMINATION_RATE, EXAMINATION_BURST, server.clock.seconds())
         self._examining = False
         consensus.observe(self)
 
@@ -139,14 +143,15 @@ class TimelineRecorder(Service, Observer):
         self._load.add_interval(end)
         signs = frozenset(self._signs())
         lasting, self._last_signs = signs & self._last_signs, signs
-        if not self.running or self._examining:
+        now = self._server.clock.seconds()
+        if not self.running or self._examining or not self._allowed.has(1, now):
             return
         if lasting != self._examined_signs:
             is_due = bool(lasting or self._findings.lasting)
             self._examined_signs, self._unchanged = lasting, 0
         else:
-            is_due = bool(lasting or self._findings.lasting) and self._server.clock.seconds() >= self._due
-        if is_due:
+            is_due = bool(lasting or self._findings.lasting) and now >= self._due
+        if is_due and self._allowed.take(now):
             in_background(self._note_findings(), self._log, "Cannot examine for the timeline")
 
     async def _note_findings(self) -> None:

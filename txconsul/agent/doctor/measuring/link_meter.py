@@ -53,11 +53,18 @@ class LinkMeter:
         #: The last measurement of each link, by the server's datacenter and name.
         self._probes: dict[tuple[str, str], LinkProbe] = {}
 
-    def measure(self) -> Deferred[object]:
-        """Measure all links. The Deferred fires at their end, or after L{WAITING_SECONDS}."""
-        targets = {(one.datacenter, one.name): (one, pool) for one, pool in islice(self._targets(), MEASURED_LINKS_MAX)}
+    def measure(self, skipped: frozenset[str] = frozenset()) -> Deferred[object]:
+        """
+        Measure the links. The Deferred fires at their end, or after L{WAITING_SECONDS}.
+
+        @param skipped: the datacenters whose links are not measured. Their recent results stay.
+        """
+        links = {(one.datacenter, one.name): (one, pool) for one, pool in self._targets()}
+        targets = {
+            key: links[key] for key in islice((key for key in links if key[0] not in skipped), MEASURED_LINKS_MAX)
+        }
         oldest = self._clock.seconds() - MEASURING_SECONDS_MAX
-        self._probes = {key: probe for key, probe in self._probes.items() if key in targets and probe.began > oldest}
+        self._probes = {key: probe for key, probe in self._probes.items() if key in links and probe.began > oldest}
         runs = [
             self._runs.get(key, partial(after, number * _START_INTERVAL, self._clock, partial(self._start, *target)))
             for number, (key, target) in enumerate(targets.items())
@@ -65,7 +72,7 @@ class LinkMeter:
         return DeferredList(runs, consumeErrors=True).addTimeout(WAITING_SECONDS, self._clock).addBoth(lambda _: None)
 
     def results(self) -> tuple[LinkMeasurement, ...]:
-        """Return what is known so far of the links of the last call of L{measure}."""
+        """Return what is known so far of the links that were measured recently."""
         return tuple([self._probes[key].result() for key in sorted(self._probes)])
 
     def outside_wan(self) -> tuple[str, ...]:
