@@ -124,7 +124,8 @@ class LostVotersTests(ReplicaTestCase):
 
     def test_newCluster(self) -> None:
         """Voters that start from nothing do not add it, since it would serve a mix of old and new data."""
-        self.replace_voters(None, "separate clusters")
+        # The advice depends on whether the replica finds them before they have their ID.
+        self.replace_voters(None, "separate clusters|never joins another cluster by itself")
 
     def test_newClusterWithoutID(self) -> None:
         """If they have no group ID, they add it, and it refuses them."""
@@ -163,7 +164,7 @@ class LostVotersTests(ReplicaTestCase):
             self.cluster.advance(2 * AUTOPILOT_SECONDS)
         self.assertIs(self.has_vote(replica), has_vote)
         self.assertEqual(replica.ask("GET", "/v1/kv/old?consistent").status, 500)
-        self.assertIn(advice, "".join(map(formatEvent, events)))
+        self.assertRegex("".join(map(formatEvent, events)), advice)
         replica.kill()
         replica.rebuild(str(UUID(int=4)))
         replica.start()
