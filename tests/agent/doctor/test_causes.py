@@ -56,7 +56,7 @@ class CauseTests(FaultTestCase):
             self.cluster.wire.block("server1", client.name, "UDP", 8301)
         self.cluster.advance(30)
         self.assertOneCause([self.leader], "blocked-udp", self.leader)
-        self.patch(self.leader.agent.pools.lan.core.swim._prober, "_next_target", lambda now: None)
+        self.patch(self.leader.agent.pools.lan.core.swim._prober, "_next_target", lambda: None)
         self.cluster.advance(10)
         self.cluster.mend()
         self.assertEqual(self.findings(self.leader), [])
