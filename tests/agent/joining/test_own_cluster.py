@@ -142,7 +142,9 @@ class RenamedServerTests(LoggingTestCase):
         cluster.until(lambda: server.name not in alive(leader))
         leader.ask("PUT", "/v1/kv/a", "new")
         cluster.advance(15)
-        self.assertEqual((server.ask("GET", "/v1/kv/a?raw&stale").text, problems(leader)), ("new", []))
+        self.assertEqual(server.ask("GET", "/v1/kv/a?raw&stale").text, "new")
+        cluster.advance(60)  # its own joins fail until the others have forgotten the former name
+        self.assertEqual(problems(leader), [])
 
 
 def start_anew(server, **settings):
