@@ -74,7 +74,8 @@ class Intents:
 
     def has_others(self) -> bool:
         """Whether there are other members to send to."""
-        return any(member.status is MemberStatus.ALIVE and member.name != self._name for member in self._members)
+        me = self._members.get(self._name)
+        return self._members.alive_count > int(me is not None and me.status is MemberStatus.ALIVE)
 
     # ---- received intents ----
 

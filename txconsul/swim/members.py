@@ -89,7 +89,7 @@ _EMPTY = Base()
 class MemberTable:
     """Members by name, and by place: a number below L{places}. Some places may be free."""
 
-    __slots__ = ("_added", "_base", "_forgotten", "_own", "places")
+    __slots__ = ("_added", "_base", "_forgotten", "_own", "counts", "places")
 
     def __init__(self, base: Base = _EMPTY) -> None:
         self._base = base
@@ -99,6 +99,8 @@ class MemberTable:
         self._added: list[str] = []
         self._forgotten = 0  # number of forgotten members of the base
         self.places = len(base.members)
+        #: The number of members in each state.
+        self.counts = dict.fromkeys(MemberState, 0) | {MemberState.ALIVE: self.places}
 
     def __len__(self) -> int:
         return self.places - self._forgotten
@@ -125,6 +127,8 @@ class MemberTable:
     def put(self, member: SwimMember) -> None:
         """Add or replace a member."""
         name = member.name
+        self._uncount(name)
+        self.counts[member.state] += 1
         if name not in self._own:
             if name not in self._base.places:
                 self._added.append(name)
@@ -133,10 +137,15 @@ class MemberTable:
             self._forgotten -= 1
         self._own[name] = member
 
+    def _uncount(self, name: str) -> None:
+        if (known := self.get(name)) is not None:
+            self.counts[known.state] -= 1
+
     def forget(self, gone: Sequence[SwimMember]) -> None:
         """Remove members."""
         names = {member.name for member in gone}
         for name in names:
+            self._uncount(name)
             if name in self._base.places:
                 self._own[name] = None
                 self._forgotten += 1

@@ -8,7 +8,6 @@ Source: Consul's "Agent telemetry reference".
 
 from __future__ import annotations
 
-from collections import Counter as Counts
 from collections.abc import Iterator, Mapping
 from functools import partial
 
@@ -142,7 +141,7 @@ class PoolMetrics(PeriodicService):
                 yield Gauge(f"memberlist.size.{where}", size, (("network", network),))
             swim = pool.node.swim
             yield Gauge("memberlist.health.score", swim.health_score, (("network", network),))
-            counts = Counts(member.state for member in swim.members)
+            counts = swim.members.counts
             for state, label in _STATES.items():
                 yield Gauge("memberlist.node.instances", counts[state], (("network", network), ("node_state", label)))
         lan = self._pools.lan.node
