@@ -20,7 +20,7 @@ from txconsul.swim.messages import MemberState
 #: The tag C{role} of a server.
 SERVER_ROLE = "consul"
 #: The status for each SWIM state, if no intent changes it.
-STATUS_OF = {
+STATUS_OF: dict[int, MemberStatus] = {
     MemberState.ALIVE: MemberStatus.ALIVE,
     MemberState.SUSPECT: MemberStatus.ALIVE,
     MemberState.DEAD: MemberStatus.FAILED,
