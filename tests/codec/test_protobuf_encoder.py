@@ -86,8 +86,8 @@ class EncoderTests(SynchronousTestCase):
 
     def test_requests(self):
         """Requests have the library's bytes."""
-        for connect, peer, datacenter, token, digest in product(
-            (False, True), ("", "east"), ("", "dc2"), ("", "secret"), (0, 2**64 - 1)
+        for connect, peer, datacenter, token, digest, is_packed in product(
+            (False, True), ("", "east"), ("", "dc2"), ("", "secret"), (0, 2**64 - 1), (False, True)
         ):
             request = ServiceSpecificRequest(service_name="web", connect=connect, peer_name=peer, datacenter=datacenter)
             expected = by_library(
@@ -97,6 +97,6 @@ class EncoderTests(SynchronousTestCase):
                 Datacenter=datacenter,
                 Token=token,
                 Digest=digest,
-                Packed=True,
+                Packed=is_packed,
             )
-            self.assertEqual(events.encode_request(request, token, digest), expected)
+            self.assertEqual(events.encode_request(request, token, digest, is_packed), expected)

@@ -69,7 +69,7 @@ class Connections:
         self, server: ServerParts, request: ServiceSpecificRequest, token: str, digest: int, listener: Listener
     ) -> StreamingCall:
         """Subscribe to a service. The listener is first called in a later turn."""
-        message = events.encode_request(request, token, digest)
+        message = events.encode_request(request, token, digest, is_packed=any(server.release))
         channel = self._current.get(server.address)
         if channel is None or not channel.accepts_calls:
             channel = self._current[server.address] = Channel(self._clock, self._metrics, self._on_closed)
