@@ -90,6 +90,52 @@ class TokenUseTests(LoggingTestCase):
         self.assertEqual((len(uses), uses.since, uses.last("20"), uses.last("21")), (15, 20, None, 21))
 
 
+class DeletedTokenTests(LoggingTestCase):
+    def delete_used_token(self, user):
+        """Use a token at a server and delete it. Return it, and a snapshot that has it."""
+        token, primary = self.token(""), self.cluster["server1"]
+        self.cluster.advance(3)
+        snapshot = ask(primary, "GET", "snapshot").body
+        ask(user, "GET", "kv/a?stale", secret=token["SecretID"])
+        self.assertIsNotNone(user.agent.context.token_uses.last(token["AccessorID"]))
+        ask(primary, "DELETE", f"acl/token/{token['AccessorID']}")
+        self.cluster.advance(3)
+        return token, snapshot
+
+    def test_dropped(self):
+        """A follower drops the use of a deleted token."""
+        follower = next(server for server in self.start(3, acl=acl()).servers if not server.leads)
+        token, _ = self.delete_used_token(follower)
+        self.assertIsNone(follower.agent.context.token_uses.last(token["AccessorID"]))
+
+    def test_otherTokens(self):
+        """Tokens that come and go do not hide that another one is unused."""
+        server, idle = self.start(acl=acl())["server1"], self.token("")
+        for _ in range(2):
+            self.delete_used_token(server)
+        self.assertIn("UnusedSince", use_of(server, idle))
+
+    def test_restored(self):
+        """A token that a restore brings back does not count as unused."""
+        server = self.start(acl=acl())["server1"]
+        token, snapshot = self.delete_used_token(server)
+        ask(server, "PUT", "snapshot", snapshot)
+        self.assertNotIn("UnusedSince", use_of(server, token))
+
+    @slow
+    def test_replicatedAgain(self):
+        """A secondary datacenter claims no knowledge of the time before a deleted token has returned."""
+        cluster = self.start(
+            datacenters=("dc1", "dc2"), primary_datacenter="dc1", acl=acl(enable_token_replication=True)
+        )
+        secondary = [*cluster.agents.values()][-1]
+        token, snapshot = self.delete_used_token(secondary)
+        ask(cluster["server1"], "PUT", "snapshot", snapshot)
+        context = secondary.agent.context
+        cluster.until(lambda: token["SecretID"] in context.store.tables.acl.tokens.rows)
+        self.assertLess(context.acl.usage.seen_here([]).known_for, 3)
+
+
 class SecuredTokenUseTests(SecuredDatacentersTestCase):
     def test_unused(self):
         """The command finds the unused token, and not the one that a client agent of another datacenter uses."""

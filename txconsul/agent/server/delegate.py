@@ -181,6 +181,7 @@ class ServerDelegate(ReportingMultiService):
         if configuration.acl.enabled:
             usage = self.server.context.acl.usage = TokenUsage(self.server.context, routing, environment.wall_ns)
             pools.listen(usage.on_event)
+            self.server.machine.token_uses = self.server.context.token_uses
         self.departing: ServerLeave = ServerLeave(stores.node_id, self.server.consensus, network.clock)
         self.rate_limiters = RateLimiters(
             configuration,

@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.acl.token_uses import TokenUses
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.datacenter_members import Alone
 from txconsul.agent.server.kv_history import EventRecorder
@@ -81,7 +82,13 @@ ESTABLISH_RETRY_SECONDS = 1.0
 
 
 class _Machine(MeasuredMachine):
-    """The state machine, which also passes lock delays to the leader, and notes when checks start to fail."""
+    """
+    The state machine, which also passes lock delays to the leader, and notes when checks start to fail.
+
+    @ivar token_uses: is told which tokens come and go; None while ACLs are disabled.
+    """
+
+    token_uses: TokenUses | None = None
 
     def __init__(
         self, metrics: Metrics, seconds: Callable[[], float], lock_delays: LockDelays, times: EntryTimes
@@ -98,7 +105,21 @@ class _Machine(MeasuredMachine):
             for key, delay in delays:
                 add(key, delay / SECOND, now)
         self.store.failure_times.note(index, self._time_of, self._now())
+        if (uses := self.token_uses) is not None:
+            tokens = self.store.tables.acl.tokens
+            for table, _, before, after in self.store.tables.journal:
+                if table is tokens:
+                    if after is None:
+                        uses.token_deleted(before)
+                    elif before is None:
+                        uses.token_added(after, self._now())
         super().applied(index)
+
+    def restore(self, stream: BinaryIO) -> Iterator[float]:
+        """Replace the state with that of a snapshot, which may have tokens that were deleted."""
+        yield from super().restore(stream)
+        if self.token_uses is not None:
+            self.token_uses.state_replaced(self._now())
 
 
 class ServerService(ReportingMultiService, Observer):
