@@ -190,12 +190,7 @@ class APIDispatcher(API):
 
     def token_of(self, request: Request) -> str:
         """The token whose permissions count for a request: its own, or the one of requests without a token."""
-        query = request.target.partition(b"?")[2]
-        try:
-            token = parse_query(query).get("token", [""])[0] if query else ""
-        except (BadQuery, TooManyParameters):
-            token = ""
-        return token or (_read_headers(request).context or self._anonymous).token
+        return own_token(request) or self._anonymous.token
 
     def _check_writer(self, request: Request) -> None:
         source = parse_ip(request.client.rpartition(":")[0].strip("[]"))
@@ -260,6 +255,16 @@ class APIDispatcher(API):
         self._failed.add()
         self.log.failure("Request failed: method={method}", reason, method=request.method.decode("latin-1"))
         return responses.error_response(self.settings, TxconsulError())
+
+
+def own_token(request: Request) -> str:
+    """Return the token that a request has itself; empty if it uses the agent's default token."""
+    query = request.target.partition(b"?")[2]
+    try:
+        token = parse_query(query).get("token", [""])[0] if query else ""
+    except (BadQuery, TooManyParameters):
+        token = ""
+    return token or (_read_headers(request).context or Context()).token
 
 
 def _read_headers(request: Request) -> _Headers:

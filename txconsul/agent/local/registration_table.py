@@ -31,6 +31,7 @@ from txconsul.records.catalog.services import (
     Weights,
 )
 from txconsul.records.health import CRITICAL, HealthCheck
+from txconsul.steps import Steps
 
 
 class RegisteredService(msgspec.Struct, eq=False):
@@ -70,6 +71,7 @@ class RegistrationTable:
     @ivar replaced: if it is set, it collects what changes replace, so that they can be undone.
     @ivar is_restoring: the agent is starting, so TTL checks get their stored states.
     @ivar dual_stack: whether sidecars use IPv6 by default.
+    @ivar default_token: the agent's; see L{apply_default_token}.
     @param sidecar_ports: the first and the last port for sidecars without a configured port.
     @param deregister_sidecars_after: nanoseconds; see L{complete_sidecar}.
     @param wall: returns the wall clock time in Unix seconds, for stored states.
@@ -91,6 +93,7 @@ class RegistrationTable:
         dual_stack: bool,
     ) -> None:
         self.dual_stack = dual_stack
+        self.default_token = ""
         self.node = node
         self._local = local
         local.on_tags_synced = self._on_tags_synced
@@ -223,7 +226,28 @@ class RegistrationTable:
             self.replaced.services.setdefault(id, before)
         self.services[id] = registered
         self.ports.put(registered.service, registered.automatic_port, registered.configured)
-        self._apply_merged_service(self._entries.follow(registered.service, registered.token))
+        self._apply_merged_service(self._entries.follow(registered.service, self._token_of(registered)))
+
+    def _token_of(self, registered: RegisteredService) -> str:
+        """
+        Return the token with which the agent reads for a service of the mesh. If the HTTP API has registered it without
+        one, that is the default token. Other services need none, since anti-entropy chooses its token for each request.
+        """
+        is_in_mesh = registered.service.kind or registered.service.connect.native
+        return registered.token or (self.default_token if is_in_mesh and not registered.configured else "")
+
+    def apply_default_token(self) -> Steps[None]:
+        """Restart the queries of services and alias checks that use the default token."""
+        for id in [*self.services]:
+            service, entry = self.services.get(id), self._local.services.get(id)
+            if service is not None and entry is not None and entry.token != (token := self._token_of(service)):
+                self._on_entries_changed(self._entries.follow(service.service, token))
+            yield
+        for id in [*self.checks]:
+            check = self.checks.get(id)
+            if check is not None and not check.token and check.definition is not None and check.definition.alias_node:
+                self._running.start(check.check, check.definition, "")
+            yield
 
     def _on_entries_changed(self, service: NodeService) -> None:
         self._apply_merged_service(service)
@@ -235,7 +259,9 @@ class RegistrationTable:
         if registered is None:
             return
         before = self._local.service(service.id)
-        self._local.add_service(service, registered.token, registered.configured, has_new_tags=registered.has_new_tags)
+        self._local.add_service(
+            service, self._token_of(registered), registered.configured, has_new_tags=registered.has_new_tags
+        )
         if (
             before is not None
             and destination_of(before) != destination_of(service)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from twisted.internet.defer import CancelledError
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
@@ -24,11 +24,12 @@ from txconsul.agent.local.registration_rules import STATUSES, validate_service
 from txconsul.agent.local.registration_table import RegisteredCheck, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local.stored_changes import StoredChanges
-from txconsul.agent.timers import PeriodicService
+from txconsul.agent.timers import PeriodicService, cancel
 from txconsul.configuration.definition_validation import check_problem
 from txconsul.configuration.definitions.conversion import to_configuration
 from txconsul.configuration.definitions.plan import plan_registration
 from txconsul.door.agent_context import Stored
+from txconsul.driver import TimeSlicer
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
@@ -84,6 +85,7 @@ class Registrations(PeriodicService):
         self._entries = entries
         self._files = files
         self._clock = clock
+        self._applying_token: Deferred[None] | None = None
         self.exposed_checks = exposed = ExposedChecks(*exposed_ports, files)
         self._table = RegistrationTable(
             node,
@@ -104,8 +106,17 @@ class Registrations(PeriodicService):
     def stopService(self) -> None:
         """Stop all checks, and try once more to store the changes that have failed."""
         super().stopService()
+        cancel(self._applying_token)
         self._running.stop_all()
         self._changes.retry()
+
+    def change_default_token(self, token: str) -> None:
+        """Use this token for what the HTTP API has registered without one."""
+        if token != self._table.default_token:
+            self._table.default_token = token
+            cancel(self._applying_token)
+            self._applying_token = TimeSlicer(self._clock).run(self._table.apply_default_token())
+            self._applying_token.addErrback(lambda reason: reason.trap(CancelledError))
 
     # ---- services ----
 

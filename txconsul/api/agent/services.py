@@ -13,6 +13,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.actions import API, IGNORED, Action, Build, Prepare, Render, RouteCall, V
 from txconsul.api.field_aliases import service_definition, standalone_check
+from txconsul.api.request_dispatch import own_token
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value
 from txconsul.api.route_definition import (
@@ -45,15 +46,14 @@ from txconsul.records.query import QueryOptions
 def _register_service(api: API, call: RouteCall, request: Request) -> records.RegisterServiceRequest:
     definition = read_body(ServiceDefinition, request.body, change=service_definition)
     replace = call.target.query.get("replace-existing-checks", ["false"])
-    token = call.context.token
     return records.RegisterServiceRequest(
-        definition=definition, replace_existing_checks=replace[0] in ("", "true"), token=token
+        definition=definition, replace_existing_checks=replace[0] in ("", "true"), token=own_token(request)
     )
 
 
 def _register_check(api: API, call: RouteCall, request: Request) -> records.RegisterCheckRequest:
     definition = read_body(records.CheckDefinition, request.body, change=standalone_check)
-    return records.RegisterCheckRequest(definition=definition, token=call.context.token)
+    return records.RegisterCheckRequest(definition=definition, token=own_token(request))
 
 
 # ---- other requests ----
@@ -131,7 +131,7 @@ def _maintenance_request(api: API, call: RouteCall, request: Request) -> records
         service_id=decode_path(call.path_suffix),
         enable=_parse_enable(call.target),
         reason=call.target.get("reason"),
-        token=call.context.token,
+        token=own_token(request),
     )
 
 

@@ -86,6 +86,7 @@ class LocalParts:
             int(configuration.connect.default_deregister_critical_service_after * SECOND),
             configuration.is_dual_stack,
         )
+        self.registrations.change_default_token(tokens.default)
         self.registrations.setServiceParent(basic.parent)
         own = registration_of(configuration, basic.stores.node_id)
         delegate = requests.delegate

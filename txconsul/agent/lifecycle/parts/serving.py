@@ -350,6 +350,7 @@ class ServingParts:
         """Use the agent's new tokens: repeat what was refused, and drop what was cached."""
         tokens, resolver = self._basic.tokens, self._requests.context.token_resolver
         self.api.change_token(tokens.default)
+        self._local.registrations.change_default_token(tokens.default)
         self._basic.owners.call_listeners()
         self._requests.token_guard.on_changed()
         if resolver is not None:
