@@ -288,6 +288,20 @@ class GossipPool(Service):
         """The pool's keys, once it is open; None if it is not encrypted."""
         return self._protocol.wrapping.keyring
 
+    def adopt_key(self, key: bytes) -> None:
+        """
+        Make the pool's present key the primary one of this node, and store it. Without encryption, do nothing.
+
+        If the node lacks that key, it has missed a rotation. It then drops its other keys, which may be revoked.
+        """
+        ring = self.keyring
+        if ring is None or ring.primary == key or not self.running:
+            return
+        ring.replace([key, *ring.keys] if key in ring.keys else [key])
+        _log.info("Changed to the gossip key that the servers use")
+        if self._keyring_file is not None:
+            self._keyring_file.save()
+
     def missing_members(self) -> dict[str, Address]:
         """The addresses of the members in the snapshot file that this node has not heard of since its start."""
         return {name: address for name, address in self._stored.items() if self.core.members.get(name) is None}

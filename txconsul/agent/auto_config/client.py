@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from base64 import b64decode
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -27,6 +28,7 @@ from txconsul.rpc.one_shot_call import one_shot_call
 from txconsul.rpc_api.methods import AUTO_CONFIG
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_writer import Content, FileWriter
+from txconsul.swim.keyring import KEY_BYTES
 
 FILE = "auto-config.json"
 #: The size limit of C{intro_token_file}.
@@ -46,7 +48,11 @@ class ReceivedConfiguration:
     @ivar response: None before the first one.
     """
 
-    def __init__(self, data_dir: str, worker: Worker) -> None:
+    def __init__(self, data_dir: str, worker: Worker, *, has_own_key: bool) -> None:
+        """@param has_own_key: the user has set C{encrypt}, which overrides the servers' gossip key."""
+        self._has_own_key = has_own_key
+        self._fetched_key = b""
+        self._use_key: Callable[[bytes], object] = lambda key: None
         self.path = Path(data_dir) / FILE if data_dir else None
         self._worker = worker
         self._writer = FileWriter(worker)
@@ -66,6 +72,23 @@ class ReceivedConfiguration:
     def token(self) -> str:
         """The secret of the agent's ACL token; empty for none."""
         return str(self.response.settings.get("acl.tokens.agent", "")) if self.response else ""
+
+    def follow_key(self, use: Callable[[bytes], object]) -> None:
+        """Call C{use} with each gossip key that is fetched in this run. The file's key may be outdated."""
+        self._use_key = use
+        if self._fetched_key:
+            use(self._fetched_key)
+
+    def take_key(self, fetched: InitialConfigurationResponse) -> None:
+        """Use and store the gossip key of a new response. @raise BadMessage: it is invalid."""
+        if self._has_own_key or not (key := _key_of(fetched)):
+            return
+        self._fetched_key = key
+        self._use_key(key)
+        text, known = fetched.settings["encrypt"], self.response
+        if known is not None and known.settings.get("encrypt", text) != text:  # there may be no keyring file
+            self.response = known._replace(settings={**known.settings, "encrypt": text})
+            self.store(known.signed)
 
     async def read(self) -> None:
         """
@@ -102,6 +125,17 @@ def validate_response(response: InitialConfigurationResponse) -> InitialConfigur
     read_certificate(response.signed.issued_cert.cert_pem)
     _joins_of(response)
     return response
+
+
+def _key_of(response: InitialConfigurationResponse) -> bytes:
+    """Return the gossip key of a response; empty for none. @raise BadMessage: it is invalid."""
+    try:
+        key = b64decode(str(response.settings.get("encrypt", "")), validate=True)
+    except ValueError:
+        raise BadMessage("the gossip key of the response is not base64") from None
+    if key and len(key) not in KEY_BYTES:
+        raise BadMessage("the gossip key of the response has an invalid size")
+    return key
 
 
 def _joins_of(response: InitialConfigurationResponse) -> list[str]:
@@ -160,7 +194,7 @@ class AutoConfigRequest:
         return list(dict.fromkeys([*self._known_servers(), *configured]))
 
     async def gossip_addresses(self, address: str) -> list[str]:
-        """Ask a server for the addresses to join, without requesting a certificate."""
+        """Ask a server for the addresses to join and for the gossip key, without requesting a certificate."""
         return _joins_of(await self._call(address, ""))
 
     async def _call(self, address: str, csr: str) -> InitialConfigurationResponse:
@@ -169,7 +203,9 @@ class AutoConfigRequest:
         request = InitialConfigurationRequest(datacenter, self._configuration.node_name, jwt, self._received.token, csr)
         peer, body = Peer(address, address, datacenter), messages.encode_request(request)
         reply = await one_shot_call(self._dialer, self._network.clock, peer, AUTO_CONFIG, body, RESPONSE_SECONDS)
-        return messages.decode_response(reply)
+        response = messages.decode_response(reply)
+        self._received.take_key(response)
+        return response
 
     async def send(self, address: str, csr: str, key: str) -> SignedResponse:
         token = self._received.token

@@ -1,8 +1,9 @@
 """
-Find the servers by C{auto_config.server_addresses} when the stored addresses no longer work.
+Find the servers by C{auto_config.server_addresses} when the stored addresses no longer work. The same request
+brings the present gossip key.
 
 Departure: Consul uses that setting only until it has stored a response, so its agents never find servers that have all
-moved.
+moved, or have changed their key.
 """
 
 from __future__ import annotations

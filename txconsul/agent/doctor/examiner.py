@@ -289,7 +289,7 @@ class Examiner:
 
         @param is_own: the caller has this agent's own token or its recovery token, and may know its faults.
         """
-        reporting = Deferred.fromCoroutine(self._reporter.report_alone()) if is_own else succeed(AgentReport())
+        reporting = Deferred.fromCoroutine(self._reporter.report_alone() if is_own else self._reporter.report_key())
         server = as_server(self._context)
         measuring = self._reporter.links.measure() if server is None else succeed(None)
         calls = self._server_calls("Status.Leader", DCSpecificRequest(datacenter=self._datacenter), "")

@@ -44,7 +44,13 @@ from txconsul.language.host_port import join_address
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun
-from txconsul.records.operator.client_problems import OPEN_PERMISSIONS, REMOVED_AGENT, SECOND_FOUNDER, ProblemGroup
+from txconsul.records.operator.client_problems import (
+    OPEN_PERMISSIONS,
+    REMOVED_AGENT,
+    SECOND_FOUNDER,
+    WRONG_GOSSIP_KEY,
+    ProblemGroup,
+)
 from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState
 from txconsul.records.operator.doctor import (
     ISSUED_CERTIFICATE,
@@ -310,6 +316,15 @@ class Reporter:
             obstacle=obstacle,
             warnings=self._warnings.codes,
         )
+
+    async def report_key(self) -> AgentReport:
+        """
+        Return a report for any caller, which says only whether an agent with C{auto_config} has a wrong gossip key.
+        Operators do not know the token of such an agent, so they cannot get L{report_alone}.
+        """
+        if self._configuration.auto_config.enabled and await self._find_obstacle() == WRONG_GOSSIP_KEY:
+            return AgentReport(node="this node", time=self._wall_ns(), obstacle=WRONG_GOSSIP_KEY)
+        return AgentReport()
 
     def with_public_facts(self, report: AgentReport) -> AgentReport:
         """

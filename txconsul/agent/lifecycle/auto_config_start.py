@@ -37,7 +37,9 @@ class AutoConfigStart:
         self._stores = stores
         self._network = network
         self._environment = environment
-        self.received = ReceivedConfiguration(configuration.data_dir, stores.files)
+        self.received = ReceivedConfiguration(
+            configuration.data_dir, stores.files, has_own_key=bool(configuration.encrypt)
+        )
 
     @property
     def settings(self) -> Mapping[str, object]:

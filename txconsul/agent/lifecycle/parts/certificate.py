@@ -82,6 +82,7 @@ def add_certificate(
             known_servers=known_servers,
             tokens=tokens,
         )
+        cluster.pools.when_open().addCallback(lambda _: received.follow_key(cluster.pools.lan.adopt_key))
         find = Discovery(basic.network, local.check_environment.start, configuration.plugins).find
         entries, port = configuration.auto_config.server_addresses, configuration.ports.server
         configured = [entry_source(entry, port, basic.network, find) for entry in entries]

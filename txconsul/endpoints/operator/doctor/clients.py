@@ -86,7 +86,7 @@ _WORDS = {
         "The gossip key of {} is wrong",
         "The agent runs at {}, but with another gossip key than the other members. So it counts as failed.",
         "Stop the agent, delete serf/*.keyring in its data directory, set encrypt to the key that the servers use, and "
-        "start it.",
+        "start it. With auto_config, leave out encrypt: the agent fetches the key if its intro token is valid.",
     ),
     codes.SECOND_FOUNDER: (
         "{} has founded a second cluster",
