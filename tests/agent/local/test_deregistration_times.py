@@ -106,7 +106,7 @@ class EarlyRunTests(TimesTestCase):
     HOURLY = service("web", tcp="web:1", interval="1h", success_before_passing=3)
 
     def test_slowStart(self):
-        """A failed early run is shown, but counts towards neither deregistration nor thresholds."""
+        """A failed early run is shown, but does not count towards deregistration."""
         for define in (self.start, self.reload, self.register):
             self.start()
             self.status = CRITICAL
@@ -114,8 +114,16 @@ class EarlyRunTests(TimesTestCase):
             self.advance(15)
             self.assertEqual(self.own.checks()["web"].output, "ran")
             self.status = PASSING
-            self.advance(3600)
+            self.advance(3 * 3600)
             self.assertEqual([check.status for check in self.own.checks().values()], [PASSING, PASSING])
+
+    def test_successesAfterFailure(self):
+        """C{success_before_passing} applies after a failed early run."""
+        self.register([self.HOURLY])
+        self.advance(15)
+        self.status = PASSING
+        self.advance(2 * 3600)
+        self.assertEqual((len(self.runs), self.own.checks()["web"].status), (3, CRITICAL))
 
     def test_spread(self):
         """New checks of the node run early, and then at times all over the interval."""

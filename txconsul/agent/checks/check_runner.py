@@ -56,6 +56,10 @@ class Thresholds:
             return status
         return WARNING if self._failures >= self._warning else None
 
+    def reset_successes(self) -> None:
+        """End the row of successes, without counting a failure."""
+        self._successes = 0
+
 
 class CheckRunner:
     """
@@ -65,7 +69,7 @@ class CheckRunner:
     @param timeout: seconds after which a run is cancelled, and counts as critical.
     @param notify: called with C{(status, output)} after each run that reaches a threshold.
     @param step_max: see L{STEP_SHARE}.
-    @ivar is_early: the service may still be starting, so a failure of this run does not count towards thresholds.
+    @ivar is_early: the service may still be starting, so this run counts towards no threshold of failures.
     """
 
     _log = Logger("txconsul.agent")
@@ -148,7 +152,10 @@ class CheckRunner:
         self._report_and_schedule(CheckResult(status=CRITICAL, output=f"Timed out ({duration}) running check"))
 
     def _report_and_schedule(self, result: CheckResult) -> None:
-        skips_thresholds = result.certain or (self.is_early and result.status == CRITICAL)
+        has_failed_early = self.is_early and result.status == CRITICAL
+        if has_failed_early:
+            self._thresholds.reset_successes()
+        skips_thresholds = result.certain or has_failed_early
         status = result.status if skips_thresholds else self._thresholds.next_status(result.status)
         if status is not None:
             self._notify(status, result.output)
