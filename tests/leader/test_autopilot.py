@@ -18,6 +18,7 @@ from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT
 from txconsul.records.raft.log import Suffrage
 from txconsul.serf.members import Member
 from txconsul.state.store import Store
+from txconsul.swim.probing import PingSample
 
 
 class Gossip:
@@ -36,6 +37,14 @@ class Gossip:
     def members(self) -> list[Member]:
         """Autopilot does not use this."""
         return []
+
+    def member_counts(self) -> tuple[int, int]:
+        """Count the servers as alive."""
+        return len(self.servers()), 0
+
+    def ping_sample(self) -> PingSample:
+        """No member responds."""
+        return PingSample()
 
     def name_of(self, id: str) -> str:
         """Autopilot does not use this either."""

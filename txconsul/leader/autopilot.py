@@ -35,6 +35,7 @@ from txconsul.records.operator.raft import (
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.state.store import Store
+from txconsul.swim.probing import PingSample
 
 #: Seconds between two health checks. Responses count if they arrive within half of that.
 CHECK_SECONDS = 2.0
@@ -55,6 +56,12 @@ class ServerPool(Protocol):
 
     def servers(self) -> Iterable[Known]:
         """All servers, including failed ones and those that left."""
+
+    def member_counts(self) -> tuple[int, int]:
+        """Return the numbers of alive and of failed members."""
+
+    def ping_sample(self) -> PingSample:
+        """Ping some random members."""
 
     def releases(self) -> dict[str, tuple[int, int, int]]:
         """The txconsul releases of the servers, by id; zeros for Consul's own servers."""
@@ -256,6 +263,10 @@ class Autopilot(Service):
         """Return the IDs of the servers of the group that are suspect or not alive in this server's gossip."""
         alive = {one.id for one in self._group.servers() if one.status is NodeStatus.ALIVE and not one.is_suspect}
         return tuple([server.id for server in self._consensus.configuration.servers if server.id not in alive])
+
+    def count_nodes(self) -> int:
+        """Return the number of nodes in the catalog."""
+        return len(self._store.tables.nodes.rows)
 
     def only_in_raft(self) -> set[str]:
         """Return the IDs of the servers that respond to this leader in Raft, but are failed or unknown in gossip."""

@@ -2,17 +2,21 @@
 Notices that the leader's gossip fails while Raft works, as with a closed port or a wrong key.
 
 Such a leader sees healthy members fail, and other agents cannot forward requests to it. It hands over only to a voter
-whose gossip has a quorum, so leadership stays where it is if gossip fails everywhere.
+whose gossip has a quorum, so leadership stays where it is if gossip fails everywhere. It also stays if it reaches half
+of the pool, since its successor would fail all those members.
 """
 
 from __future__ import annotations
+
+from collections import deque
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.consensus import Consensus
-from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot
+from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot, ServerPool
 from txconsul.raft.autopilot import ChangeKind, ServerChange, ServerHealth, has_gossip_quorum
+from txconsul.swim.probing import PingSample
 
 #: Seconds without a quorum that make an outage. After a start or a partition, Raft may be a little ahead of gossip.
 OUTAGE_SECONDS = 5.0
@@ -20,6 +24,10 @@ OUTAGE_SECONDS = 5.0
 RECOVERY_SECONDS = 15.0
 #: Seconds between two attempts to hand over. Writes wait during each.
 HAND_OVER_SECONDS = 30.0
+#: The best of so many samples counts, so that chance and lost packets cause no handover. The newest is still under way.
+_SAMPLES = 4
+#: Members that had failed so many health checks before the quorum was lost are no part of the pool.
+_EARLIER_CHECKS = 30
 
 
 class GossipQuorum:
@@ -27,9 +35,12 @@ class GossipQuorum:
 
     _log = Logger("txconsul.leader")
 
-    def __init__(self, autopilot: Autopilot, consensus: Consensus, clock: IReactorTime) -> None:
+    def __init__(self, autopilot: Autopilot, consensus: Consensus, group: ServerPool, clock: IReactorTime) -> None:
         self._autopilot = autopilot
         self._consensus = consensus
+        self._group = group
+        self._samples: deque[PingSample] = deque(maxlen=_SAMPLES)
+        self._failed_earlier: deque[int] = deque(maxlen=_EARLIER_CHECKS)
         self._now = clock.seconds
         self._lacks_since: float | None = None
         self._trusted_from = self._hands_over_from = self._now()
@@ -44,8 +55,12 @@ class GossipQuorum:
         now, had_outage = self._now(), self._has_outage
         if self._has_quorum(self._consensus.id):
             self._lacks_since = None
-        elif self._lacks_since is None:
-            self._lacks_since = now
+            self._samples.clear()
+            self._failed_earlier.append(self._group.member_counts()[1])
+        else:
+            self._samples.append(self._group.ping_sample())
+            if self._lacks_since is None:
+                self._lacks_since = now
         self._has_outage = self._lacks_since is not None and now - self._lacks_since >= OUTAGE_SECONDS
         if self._has_outage:
             self._trusted_from = now + RECOVERY_SECONDS
@@ -59,7 +74,7 @@ class GossipQuorum:
 
     def take_hand_over(self) -> ServerChange | None:
         """Return the leadership transfer that is due, if there is one, and postpone the next."""
-        if not self._has_outage or self._now() < self._hands_over_from:
+        if not self._has_outage or self._now() < self._hands_over_from or self._reaches_half_of_pool():
             return None
         # Consul and older releases report no missing servers, so they come last. They never hand over again.
         for server in sorted(self._reporting(), key=lambda server: not server.stats.missing_in_gossip):
@@ -69,6 +84,16 @@ class GossipQuorum:
                 self._hands_over_from = self._now() + HAND_OVER_SECONDS
                 return ServerChange(ChangeKind.HAND_OVER, server.id, server.address, known.name)
         return None
+
+    def _reaches_half_of_pool(self) -> bool:
+        """Return whether other members respond to pings, and are at least half of the pool with this leader."""
+        alive, failed = self._group.member_counts()
+        size = alive + max(failed - min(self._failed_earlier, default=0), 0)
+        known = {server.id for server in self._group.servers()}
+        if any(server.id not in known for server in self._reporting()):
+            size = max(size, self._autopilot.count_nodes())  # after a restart, gossip knows only those that it reaches
+        reached = max(sample.reached for sample in self._samples)
+        return reached > 0 and 2 * (reached + 1) >= size
 
     def _reporting(self) -> list[ServerHealth]:
         """Return the voters that have responded in one of the last two health checks."""

@@ -57,7 +57,7 @@ class RaftMembership(Service):
         self._refused: dict[str, str] = {}
         #: The tag in effect and the ignored one, as last logged.
         self._logged_tags = ("", "")
-        self.gossip = GossipQuorum(autopilot, consensus, clock)
+        self.gossip = GossipQuorum(autopilot, consensus, group, clock)
         autopilot.on_assessed = self._on_assessed
 
     def startService(self) -> None:
@@ -65,7 +65,7 @@ class RaftMembership(Service):
         super().startService()
         self._logged_tags = ("", "")
         self._refused.clear()
-        self.gossip = GossipQuorum(self._autopilot, self._consensus, self._clock)
+        self.gossip = GossipQuorum(self._autopilot, self._consensus, self._group, self._clock)
         self._loop.start(ACT_SECONDS, now=False)
 
     def stopService(self) -> None:

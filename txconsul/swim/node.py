@@ -112,6 +112,7 @@ class SwimNode:
         self.unanswered_since = self._prober.unanswered_since
         self.ping_again = self._prober.ping_again
         self.ping_address = self._prober.ping_address
+        self.ping_sample = self._prober.ping_sample
         self.time_ping = self._prober.time_ping
         self._requests = 0
         #: By the numbers of their requests.

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 #: The most indirect pings in work at a time; more are ignored. A healthy pool has only a few.
 RELAYS_MAX = 1024
+#: The most pings of a L{PingSample}.
+SAMPLE_PINGS = 32
 #: The first protocol versions with pings over streams, and with nacks.
 _STREAM_PINGS, _NACKS = 3, 4
 _UINT32_MAX = (1 << 32) - 1
@@ -81,6 +83,19 @@ class TimedPing(msgspec.Struct):
 
     sent: float
     round_trip: float | None = None
+
+
+class PingSample(msgspec.Struct, frozen=True):
+    """Pings to random members. @ivar members: the number of members from which they were chosen."""
+
+    members: int = 0
+    pings: tuple[TimedPing, ...] = ()
+
+    @property
+    def reached(self) -> float:
+        """An estimate of how many of these members respond. It is exact if all got a ping."""
+        responses = sum(ping.round_trip is not None for ping in self.pings)
+        return self.members * responses / len(self.pings) if responses else 0.0
 
 
 class Prober:
@@ -224,6 +239,13 @@ class Prober:
         self._node.emit(SendPacket(address, write_message(ping), False, name))
         self._node.alarms.set(now + seconds, lambda _: self._timed_pings.pop(number, None))
         return timed
+
+    def ping_sample(self, now: float) -> PingSample:
+        """Ping some members that are not gone. Probes are too few for an estimate, and fewer still when they fail."""
+        node, counts = self._node, self._node.members.counts
+        chosen = node.random_members(SAMPLE_PINGS, lambda member: not member.is_gone and member.name != node.name)
+        pings = [self.time_ping(member.address, member.name, now, _REPEATED_PING_SECONDS) for member in chosen]
+        return PingSample(counts[MemberState.ALIVE] + counts[MemberState.SUSPECT] - 1, tuple(pings))
 
     def _forget_unanswered(self, name: str) -> None:
         self.unanswered.pop(name, None)

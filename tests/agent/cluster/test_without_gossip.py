@@ -96,6 +96,32 @@ class LeaderTests(GossipTestCase):
 
 
 @slow
+class TwoSitesTests(GossipTestCase):
+    """Gossip is cut between the leader's site and that of both followers."""
+
+    def cut(self, clients):
+        """Cut gossip. @param clients: how many client agents are at the leader's site."""
+        site = [one.name for one in (self.first, *self.cluster.clients[:clients])]
+        for near, far, kind in product(site, self.cluster.agents.keys() - site, ("TCP", "UDP")):
+            self.cluster.wire.block(near, far, kind, 8301)
+            self.cluster.wire.block(far, near, kind, 8301)
+
+    def test_largerSite(self):
+        """A leader with three of five members stays, and fails no node."""
+        self.start(clients=2)
+        before = self.term(), self.checks(self.cluster.agents.values())
+        self.cut(2)
+        self.cluster.advance(60)
+        self.assertEqual((self.term(), self.checks(self.cluster.agents.values())), before)
+
+    def test_smallerSite(self):
+        """A leader with two of five members hands over."""
+        self.start(clients=2)
+        self.cut(1)
+        self.cluster.until(lambda: self.cluster.leader() not in (None, self.first), 30)
+
+
+@slow
 class EverywhereTests(GossipTestCase):
     """No server has gossip."""
 

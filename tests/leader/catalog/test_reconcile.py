@@ -27,6 +27,7 @@ from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT
 from txconsul.records.raft.log import Suffrage
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
+from txconsul.swim.probing import PingSample
 
 VSN = bytes([1, 5, 2, 2, 5, 4])
 
@@ -66,6 +67,14 @@ class Gossip:
             for one in self.all.values()
             if "port" in one.tags
         ]
+
+    def member_counts(self) -> tuple[int, int]:
+        """Count the servers as alive."""
+        return len(self.servers()), 0
+
+    def ping_sample(self) -> PingSample:
+        """No member responds."""
+        return PingSample()
 
     def name_of(self, id: str) -> str:
         """Names are the same as ids."""

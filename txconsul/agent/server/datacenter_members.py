@@ -20,6 +20,7 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id, release_of, server_of, without_feature
 from txconsul.swim.messages import MemberState
+from txconsul.swim.probing import PingSample
 
 _NODE_STATUS = {
     MemberStatus.ALIVE: NodeStatus.ALIVE,
@@ -53,6 +54,14 @@ class Alone:
     def servers(self) -> list[Known]:
         """Only this server."""
         return self._servers
+
+    def member_counts(self) -> tuple[int, int]:
+        """Count only this server."""
+        return 1, 0
+
+    def ping_sample(self) -> PingSample:
+        """Ping nobody."""
+        return PingSample()
 
     def releases(self) -> dict[str, tuple[int, int, int]]:
         """This server's txconsul release, by its ID."""
@@ -88,6 +97,15 @@ class ServersOfPool:
 
     def members(self) -> Iterable[Member]:
         return () if self._pool.node is None else list(self._pool.node.members)
+
+    def member_counts(self) -> tuple[int, int]:
+        node = self._pool.node
+        return (1, 0) if node is None else (node.members.alive_count, len(node.members.failed))
+
+    def ping_sample(self) -> PingSample:
+        if self._pool.node is None or not self._pool.running:
+            return PingSample()
+        return self._pool.do(lambda node, now: node.swim.ping_sample(now))
 
     def parts(self) -> Iterator[ServerParts]:
         """Return each server of the datacenter once, also a renamed one."""
