@@ -59,7 +59,7 @@ BEYOND = {
     "net": ["system"],
     "children": ["system"],
     "storage": ["system"],
-    "door": ["acl", "connect", "driver", "load", "serf", "state"],
+    "door": ["acl", "caching", "connect", "driver", "load", "serf", "state"],
     "endpoints": ["acl", "caching", "connect", "serf", "state"],
     "api": ["driver", "http", "load"],
     "ui": ["http"],

@@ -152,10 +152,19 @@ class SharingTests(SynchronousTestCase):
         """A query with a much larger index does not delay the others."""
         far, near = self.servers.ask(1000), self.servers.ask(7)
         self.assertEqual(self.servers.answer(self.servers.calls[1], 7), [])
-        self.assertEqual(self.servers.indexes, [7])
+        self.assertEqual(self.servers.answer(self.servers.calls[0], 7), [])
+        self.assertEqual(self.servers.indexes, [7, 1000])
         self.assertEqual(self.servers.answer(self.servers.calls[0], 8), [near])
         self.assertEqual(self.servers.indexes, [1000])
         self.assertEqual(self.servers.answer(self.servers.calls[0], 1001), [far])
+
+    def test_lostIndex(self) -> None:
+        """The server gets an index from before a restore, also while others wait with the present one."""
+        self.servers.ask(5)
+        late = self.servers.ask(700)
+        self.servers.answer(self.servers.calls[1], 5)
+        self.assertEqual(self.servers.indexes, [5, 700])
+        self.assertEqual(self.servers.answer(self.servers.calls[1], 5), [late])
 
     def test_gone(self) -> None:
         """The call is cancelled with its last query, and not before."""
@@ -191,7 +200,7 @@ class RandomTests(SynchronousTestCase):
     def test_asFreshAsAsked(self) -> None:
         """
         Each result is newer than the start of its query, and has a change, unless the query has timed out. There are
-        never more than two calls, and in the end every query has a result.
+        never more than two calls, and two for indexes that are ahead. In the end every query has a result.
         """
         for seed in range(300):
             _Run(self, Random(seed)).go()
@@ -279,4 +288,5 @@ class _Run:
                 del self.waiting[asker]
 
     def check(self) -> None:
-        self.case.assertLessEqual(len(self.servers.calls), 2)
+        for is_ahead in (False, True):
+            self.case.assertLessEqual(sum(call.query.is_ahead is is_ahead for call in self.servers.calls), 2)

@@ -96,6 +96,10 @@ class Committing:
         """Return the configured result."""
         return self.leased
 
+    def replaced_index(self, since: float) -> int:
+        """No snapshot has replaced the state."""
+        return 0
+
     def last_contact(self) -> float:
         """Return the configured result."""
         return self.contact

@@ -82,6 +82,13 @@ class TruthTests(SynchronousTestCase):
             world.round(world.restore_at_replica_first)
         self.assertRight(world)
 
+    def test_restoreDuringVerification(self):
+        """Queries follow a restore if they have no watch at that moment, or arrive just afterwards."""
+        with TruthWorld(0, "^catalog/service/web$|^web.service.consul") as world:
+            world.round(lambda: move(world, 9))
+            world.round(world.restore_during_verification)
+        self.assertRight(world)
+
     @long_search
     def test_random(self):
         """Random changes of all kinds. With the seed 3, the client agent does not stream."""

@@ -329,6 +329,21 @@ class TruthWorld:
         with patch.object(self.agents[1].disk, "sync_seconds", lambda: 1.0), patch.object(self, "_polls_again", True):
             self.restore()
 
+    def restore_during_verification(self):
+        """Restore a snapshot while consistent queries, which were woken in vain, wait until the leader is verified."""
+        server, verifications = self.leader.agent.server, []
+
+        def verify(_):
+            verifications.append(Deferred())
+            return verifications[-1]
+
+        with patch.object(type(server.consensus), "verify", verify):
+            server.store.watches.wake_all()
+        assert verifications
+        self.restore()
+        for verification in verifications:
+            verification.callback(None)
+
     def while_cut_off(self, change):
         """Make a change while the client agent reaches no server."""
         self.cluster.part([self.client.name], [agent.name for agent in self.cluster.servers])
@@ -404,13 +419,24 @@ class TruthWorld:
             self._ask_at_every_step()
             cluster.result(gatherResults([changing, *reads]))
             cluster.result(gatherResults([self._check_current(read) for read in self.reads if read.mode in _CURRENT]))
+        queries = [*waiting.items()]
+        if self._changes == ["a restore"]:  # some watches were between two requests
+            cluster.advance(_SPREADING_SECONDS)
+            queries += [
+                (read, self._block(read, self._responses[read])) for read in waiting if self._has_new_index(read)
+            ]
         cluster.advance(SETTLING_SECONDS)
         self._states.append(self._copy())
-        for read, (request, results) in waiting.items():
+        for read, (request, results) in queries:
             if read.token or tokens[read.agent] == read.agent.agent.tokens.default:
                 self._check_blocking(read, self._responses[read], results)
             request.cancel()
         self._responses, self._states = self._check_settled(), None
+
+    def _has_new_index(self, read):
+        """Return whether a read has another index now. Restored permissions can change a response without that."""
+        now = self.cluster.result(self._request(read._replace(agent=self.leader, mode="")))
+        return now.headers.get("x-consul-index") != self._responses[read].headers.get("x-consul-index")
 
     def _request(self, read, index=0):
         return read.agent.request(read.method, read.url(index), read.body, {"X-Consul-Token": read.token})

@@ -8,6 +8,8 @@ Rule 1: the response to a call is for the queries that arrived before the call s
 Rule 2: for later queries there is one more call, which does not block; queries that arrive during that one wait for the
 next. So there are at most two calls at a time for any number of equal queries.
 Rule 3: a query that has found no news in this way then gets the response after the next change.
+Rule 4: queries whose index is ahead of a response share two calls of their own. A restore may have undone their index,
+which the server can tell only if it gets that index.
 
 Nothing is cached: a shared query is dropped when nothing waits for it.
 
@@ -31,11 +33,13 @@ class SharedQuery(Struct, eq=False):
 
     @ivar request: the driver's data for sending the query.
     @ivar index: the highest index of a response. C{unchanged} queries wait for a higher one.
+    @ivar is_ahead: its queries were separated by rule 4.
     """
 
     key: Hashable
     request: Any
     index: int = 0
+    is_ahead: bool = False
     #: Queries that arrived since the last call started.
     new: dict[WaitingQuery, None] = {}
     #: Queries for which there was no news after their arrival.
@@ -104,7 +108,7 @@ class DeliverSharedError(Struct, frozen=True):
 
 
 class SingleFlight:
-    """Combines equal blocking queries into at most two calls to a server at a time."""
+    """Combines equal blocking queries into few calls to a server."""
 
     def __init__(self) -> None:
         self._queries: dict[Hashable, SharedQuery] = {}
@@ -188,6 +192,9 @@ class SingleFlight:
             for group in query.groups():
                 for waiter in group:
                     waiter.min_index = 0
+        for waiter in () if query.is_ahead else call.waiters:
+            if waiter.min_index > index and waiter in query.unchanged:
+                self._separate(waiter)
         blocking = query.blocking_call
         if blocking is not None and any(
             waiter.min_index < blocking.min_index for waiter in call.waiters if waiter in query.unchanged
@@ -196,6 +203,14 @@ class SingleFlight:
             self._output.append(CancelQuery(blocking))
             query.new.update(blocking.waiters)
             query.blocking_call = None
+
+    def _separate(self, waiter: WaitingQuery) -> None:
+        """Move a query to those whose index is ahead."""
+        del waiter.query.unchanged[waiter]
+        key = (waiter.query.key, "ahead")
+        waiter.query = self._queries.setdefault(key, SharedQuery(key, waiter.query.request, is_ahead=True))
+        waiter.query.new[waiter] = None
+        self._changed[waiter.query] = None
 
     def on_failure(self, call: SendQuery, failure: object) -> None:
         """Fail the queries that waited for a call that failed."""
@@ -242,7 +257,9 @@ class SingleFlight:
             waiters = {**query.unchanged, **query.new}
             if waiters:
                 query.unchanged, query.new = {}, {}
-                query.blocking_call = self._start_call(query, waiters, min(map(_MIN_INDEX, waiters)))
+                indexes = set(map(_MIN_INDEX, waiters))
+                may_wait = len(indexes) == 1 or query.is_ahead  # or else some are outdated, or some are ahead
+                query.blocking_call = self._start_call(query, waiters, min(indexes) if may_wait else 0)
         elif query.new and query.immediate_call is None:
             waiters, query.new = query.new, {}
             query.immediate_call = self._start_call(query, waiters, 0)

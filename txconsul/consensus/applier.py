@@ -93,6 +93,9 @@ class Applier:
         self._started_at = 0.0
         self._started_at_index = 0
         self.keeps_state = False
+        #: The index of the last snapshot that has replaced the state, and when it did.
+        self.replaced_index = 0
+        self.replaced_at = 0.0
         self.applied = 0
         self.committed = 0
         self.obstacle = ""
@@ -160,7 +163,8 @@ class Applier:
         self._archive = None
         self._paused = self.keeps_state = False
         self.obstacle = ""
-        self.applied = self.committed = index
+        self.applied = self.committed = self.replaced_index = index
+        self.replaced_at = self._clock.seconds()
         pending = self._pending
         while pending and pending[0][0] <= index:
             pending.popleft()[4].errback(LeadershipLost())

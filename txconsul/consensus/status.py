@@ -179,6 +179,10 @@ class ConsensusStatus:
         """Whether this leader has a user's snapshot that is not committed yet."""
         return self._applier.keeps_state
 
+    def replaced_index(self, since: float) -> int:
+        """Return the index of the snapshot that has replaced the state since a time; 0 if none has."""
+        return self._applier.replaced_index if self._applier.replaced_at >= since else 0
+
     def last_contact(self) -> float | None:
         """
         Seconds since the last message from the leader; 0.0 if this server leads, None if there was none. If applying is

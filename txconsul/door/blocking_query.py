@@ -16,6 +16,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 
+from txconsul.caching.entry import limit_wait
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.cached_reads import Views
 from txconsul.door.method_registry import Read
@@ -38,6 +39,8 @@ R = TypeVar("R")
 JITTER_SHARE = 1 / 16
 #: Seconds between two attempts of a follower to read a restored state.
 RESTORE_SECONDS = 0.25
+#: For so many seconds after a restore, queries are expected with an index from before it.
+AFTER_RESTORE_SECONDS = 300.0
 
 
 def bounded_seconds(requested: int, default: float, longest: float) -> float:
@@ -101,13 +104,11 @@ class BlockingQuery:
         endpoint: Read,
         request: ReadRequest,
         context: Context,
-        absent: bool,
-        reading: Deferred[ReadResult] | None = None,
+        present: ReadResult | Deferred[ReadResult],
         read_indexes: ReadIndexWaiter | None = None,
     ) -> None:
         """
-        @param absent: the present response says that there is nothing.
-        @param reading: fires with that response, if it is still being read.
+        @param present: the present result, which is not new, or is still being read.
         @param read_indexes: if a follower serves a query that must not be stale.
         """
         options = request.options
@@ -118,7 +119,7 @@ class BlockingQuery:
         self._request = request
         self._context = context
         self._min_index: int = options.min_query_index
-        self._absent = absent
+        self._absent = False
         self._tables = server.store.tables
         self._watch: Wait | None = None
         self._reading: Deferred[ReadResult] | None = None
@@ -133,10 +134,22 @@ class BlockingQuery:
             token_watches.watch(context.token, self._on_timeout)
         if read_indexes is not None:
             read_indexes.watch(self._give_up)
-        if reading is None:
+        if isinstance(present, tuple):
+            self._absent = endpoint.absent is not None and endpoint.absent(present[1])
+            self._limit_wait(present[0])
             self._start_watch()
         else:
-            self._await_read(reading, False)
+            self._await_read(present, False)
+
+    def _limit_wait(self, index: int) -> None:
+        """Shorten the wait if a recent restore has undone the request's index. @param index: that of the result."""
+        server, timer = self._server, self._timer
+        if index < self._min_index and timer is not None and timer.active():
+            now = server.clock.seconds()
+            restored = server.consensus.replaced_index(now - AFTER_RESTORE_SECONDS)
+            rest = timer.getTime() - now
+            if (seconds := limit_wait(rest, self._min_index, max(index, server.store.kept_index), restored)) < rest:
+                timer.reset(seconds)
 
     def _start_watch(self) -> None:
         store = self._server.store
@@ -168,7 +181,7 @@ class BlockingQuery:
     def _on_read_index(self, is_current: bool, force: bool) -> None:
         is_replaced = self._server.store.tables is not self._tables
         if is_current:
-            self._read(force or is_replaced)
+            self._read(force)
         elif is_replaced and self._timer is not None:  # the leader has the old state until a restore is committed
             if self._timer.active():
                 self._timer.cancel()
@@ -197,6 +210,7 @@ class BlockingQuery:
         if self.done.called:
             return
         server = self._server
+        force = force or server.store.tables is not self._tables  # it had no watch while it waited to read
         try:
             authorizer = server.authorize(self._context, self._endpoint.checks_token)
             result = self._views.read(self._endpoint, self._request, authorizer)
@@ -226,7 +240,9 @@ class BlockingQuery:
             return
         if force or self._is_new(result):
             self._respond(result)
-        elif self._watch is None:  # it changed during the read
+            return
+        self._limit_wait(result[0])
+        if self._watch is None:  # it changed during the read
             self._read_when_current(False)
 
     def _is_new(self, result: ReadResult) -> bool:

@@ -345,7 +345,7 @@ class Door:
             outcome.addCallback(self._count_query, endpoint, request)
             if request.options.min_query_index > 0 and not server.closing:
                 return BlockingQuery(
-                    server, self.views, self.token_watches, endpoint, request, context, False, outcome, indexes
+                    server, self.views, self.token_watches, endpoint, request, context, outcome, indexes
                 ).done
             slices = server.slices if work is None else self._forwarded_slices
             if refuses_long_read(server, endpoint, request, context, authorizer, slices):
@@ -356,9 +356,8 @@ class Door:
         if endpoint.counted_as:
             self._queries[endpoint.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
-            absent = endpoint.absent is not None and endpoint.absent(value)
             return BlockingQuery(
-                server, self.views, self.token_watches, endpoint, request, context, absent, None, indexes
+                server, self.views, self.token_watches, endpoint, request, context, outcome, indexes
             ).done
         return server.read_response(index, value, view, hidden)
 

@@ -109,6 +109,9 @@ class RaftAccess(Protocol):
     def lease_valid(self) -> bool:
         """Whether no other leader can exist at this moment."""
 
+    def replaced_index(self, since: float) -> int:
+        """Return the index of the snapshot that has replaced the state since a time; 0 if none has."""
+
     def last_contact(self) -> float | None:
         """Seconds since the last contact with the leader; None if there was none."""
 

@@ -15,6 +15,7 @@ from txconsul.records.command import IGNORABLE, Command
 from txconsul.state.commands import apply, decode_command
 from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.table import Change
+from txconsul.state.origin import stored_origin
 from txconsul.state.schema.chunked_commands import is_checkpoint
 from txconsul.state.snapshot import freeze
 from txconsul.state.snapshot_restore import STEP_RECORDS, load
@@ -140,6 +141,8 @@ class StateMachine:
             self.later(clear_in_steps([fresh]), 0.0)
             raise
         yield 1.0
+        index, has_same_origin = fresh.index, stored_origin(self.store) in ("", stored_origin(fresh))
+        self.store.kept_index = index if has_same_origin and index >= self.store.index else 0
         for steps, seconds in self.store.adopt(fresh):
             self.later(steps, seconds)
         if self.observer is not None:

@@ -79,12 +79,16 @@ class Store:
     @ivar derived: data derived from the state. It is updated before the watches are called, so that these never see
         outdated data.
     @ivar caches: they are invalidated before the watches are called, too.
+    @ivar kept_index: the last snapshot has undone no write up to this index, as far as this server can tell. It is 0 if
+        the state has gone back or has another origin. Otherwise it is the snapshot's L{index}, since this server may
+        have missed later writes.
     """
 
     def __init__(self) -> None:
         self.watches = Watches()
         self.derived = Watches()
         self.caches: list[DerivedCache] = []
+        self.kept_index = 0
         self._leftovers: list[Iterator[None]] = []
         self._unknown_peer: Store | None = None
         self._use_tables(Tables())

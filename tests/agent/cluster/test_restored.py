@@ -6,6 +6,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
+from txconsul.door.blocking_query import AFTER_RESTORE_SECONDS
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 ROOT = "11111111-2222-3333-4444-555555555555"
@@ -106,3 +108,82 @@ class RestoredTests(SynchronousTestCase):
         self.restore(server, self.snapshot(other))
         cluster.advance(1)
         self.assertEqual(len(server.ask("GET", "/v1/connect/ca/roots").json()["Roots"]), 1)
+
+
+@slow
+class LostIndexTests(SynchronousTestCase):
+    """Which blocking queries return early after a snapshot has replaced the state."""
+
+    def start(self, servers=1, seed=1, **settings):
+        self.cluster = MemoryCluster(servers, seed=seed, configuration=settings).start()
+        self.addCleanup(self.cluster.stop)
+        self.leader = self.cluster.leader()
+        self.follower = next((one for one in self.cluster.servers if not one.leads), None)
+        self.index = self.write("a")
+        self.archive = self.leader.ask("GET", "/v1/snapshot").body
+
+    def write(self, key, value=""):
+        self.leader.ask("PUT", f"/v1/kv/{key}", value)
+        return self.leader.ask("GET", f"/v1/kv/{key}").json()[0]["ModifyIndex"]
+
+    def lose_write(self):
+        index = self.write("a", "lost")
+        self.leader.ask("PUT", "/v1/snapshot", self.archive)
+        return index
+
+    def waits(self, agent, index):
+        responses = []
+        request = agent.request("GET", f"/v1/kv/a?stale&index={index}").addBoth(responses.append)
+        self.addCleanup(request.cancel)
+        self.cluster.advance(1.1)
+        return not responses
+
+    def without_follower(self, change):
+        """Make a change, which the follower then gets in a snapshot."""
+        store = self.follower.agent.server.store
+        tables = store.tables
+        self.cluster.part([self.follower.name], [one.name for one in self.cluster.servers if one is not self.follower])
+        result = change()
+        self.cluster.mend()
+        self.cluster.until(lambda: store.tables is not tables)
+        return result
+
+    def test_indexes(self):
+        """Only an index between the result's and the restore's ends the wait."""
+        self.start()
+        lost = self.lose_write()
+        self.assertEqual([self.waits(self.leader, one) for one in (self.index, lost, lost + 99)], [True, False, True])
+
+    def test_later(self):
+        """After some minutes, that index waits too."""
+        self.start()
+        lost = self.lose_write()
+        self.cluster.advance(AFTER_RESTORE_SECONDS + 1)
+        self.assertTrue(self.waits(self.leader, lost))
+
+    def test_missedWrite(self):
+        """A follower also ends the wait if it never had the lost write."""
+        self.start(3)
+        self.assertFalse(self.waits(self.follower, self.without_follower(self.lose_write)))
+
+    def test_laterSnapshot(self):
+        """The wait also ends after a snapshot with higher indexes, such as one of another cluster."""
+        self.start()
+        for number in range(30):
+            self.write(number)
+        archive = self.leader.ask("GET", "/v1/snapshot").body
+        self.start(seed=2)
+        self.archive = archive
+        self.assertFalse(self.waits(self.leader, self.lose_write()))
+
+    def test_caughtUp(self):
+        """At a follower that has merely caught up, a query with the index of another key waits."""
+
+        def write_many():
+            indexes = [self.write(number) for number in range(20)]
+            self.leader.ask("GET", "/v1/snapshot")
+            self.cluster.advance(2)
+            return indexes[-1]
+
+        self.start(3, raft_trailing_logs=1)
+        self.assertTrue(self.waits(self.follower, self.without_follower(write_many)))
