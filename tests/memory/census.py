@@ -39,12 +39,16 @@ class Census:
 
     @ivar sizes: for each name of containers, the sum of their items; for each class, the number of its instances.
     @ivar largest: for each name of containers with a limit, the items of the largest one.
+    @ivar marked: the places of the strings and bytes that contain the mark.
     """
 
-    def __init__(self, agents: Sequence[MemoryAgent], limited: Collection[str]) -> None:
+    def __init__(self, agents: Sequence[MemoryAgent], limited: Collection[str], mark: str = "") -> None:
         """@param limited: the containers with a limit. What only they refer to is not counted."""
         self.sizes: Counter[str] = Counter()
         self.largest: Counter[str] = Counter()
+        self.marked: set[str] = set()
+        self._mark = {str: mark, bytes: mark.encode()} if mark else {}
+        self._skipped = _PLAIN - self._mark.keys()
         self._limited = limited
         self._seen: dict[int, object] = {}
         self._behind_limits: list[Found] = []
@@ -61,13 +65,15 @@ class Census:
         while waiting:
             name, one = waiting.popleft()
             kind = type(one)
+            if kind in self._mark and sizes is self.sizes and self._mark[kind] in one:
+                self.marked.add(name)
             if kind in _PLAIN or id(one) in self._seen or _is_outside(kind):
                 continue
             self._seen[id(one)] = one
             if issubclass(kind, _CONTAINERS) and not hasattr(kind, "_fields"):
                 items = [*one.keys(), *one.values()] if isinstance(one, dict) else one
                 inner = name if name.endswith("[][]") else f"{name}[]"
-                found = [(inner, item) for item in items if type(item) not in _PLAIN]
+                found = [(inner, item) for item in items if type(item) not in self._skipped]
                 if name in self._limited:
                     self.largest[name] = max(self.largest[name], len(one))
                     self._behind_limits += found

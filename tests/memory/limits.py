@@ -20,6 +20,7 @@ from txconsul.state import store
 from txconsul.state.catalog import check_history
 from txconsul.state.db import recent_changes
 from txconsul.swim.broadcasts import NEWEST
+from txconsul.xds import delta
 
 #: Histories drop their oldest items.
 _HISTORIES = {
@@ -37,6 +38,7 @@ _HISTORIES = {
     "TokenUses._newer": token_uses.GENERATION_MAX,
     "SerfQueries.seen._slots": dedup_buffer.RING_SLOTS,
     "UserEventQueue.seen._slots": dedup_buffer.RING_SLOTS,
+    "_Kind.sent": 2 * delta.NAMES_MAX,  # the names in the last response to Envoy
     "_Kind.subjects": throttled_log.LINES_MAX,
 }
 #: The caches that keep something when the budget is 0.

@@ -14,7 +14,7 @@ from txconsul.testing.cache_disk import CacheDisk
 
 #: Timers that run less often than by default, so that simulated time is cheap.
 _SLOW_GOSSIP = {"gossip_interval": "1s", "probe_interval": "10s"}
-_QUIET = {
+QUIET = {
     "performance": {"raft_multiplier": 10},
     "gossip_lan": _SLOW_GOSSIP,
     "gossip_wan": _SLOW_GOSSIP,
@@ -37,7 +37,7 @@ def _with_acls() -> Churn:
     """Start two servers and a client agent with ACLs, a secondary datacenter, and a cluster to peer with."""
     tokens = dict.fromkeys(("initial_management", "agent", "replication", "dns"), ROOT)
     configuration = {
-        **_QUIET,
+        **QUIET,
         "primary_datacenter": "dc1",
         "acl": {"enabled": True, "default_policy": "deny", "enable_token_replication": True, "tokens": tokens},
         "encrypt": base64.b64encode(bytes(range(32))).decode(),
@@ -74,7 +74,7 @@ def _secured() -> Churn:
 
 def _two_servers() -> Churn:
     """Start two servers and a client agent."""
-    cluster = MemoryCluster(2, 1, configuration=_QUIET).start()
+    cluster = MemoryCluster(2, 1, configuration=QUIET).start()
     cluster.advance(30)
     return Churn(cluster, "", cluster.clients)
 

@@ -261,6 +261,10 @@ class Leaves(Protocol):
     ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
         """The same for a mesh gateway."""
 
+    def stop_keeping(self, gateway_id: str, name: str) -> None:
+        """Undo L{keep_for}, since the gateway no longer represents the service."""
+        ...
+
     def keep_for(self, gateway_id: str, name: str) -> None:
         """Store the certificate of a service for as long as a terminating gateway is registered."""
 

@@ -197,6 +197,55 @@ class LeavesTests(SynchronousTestCase):
         self.clock.advance(IN_USE_SECONDS)
         self.assertFalse(self.leaves.jobs[0].status(0).is_failing)
 
+    def refuse_renewal(self) -> ReadResponse:
+        """Return a certificate whose renewal was then refused. Further requests would succeed."""
+        first = self.get(token="job")
+        self.authority.change(2)
+        self.clock.advance(0)
+        self.authority.refused = PermissionDenied()
+        self.clock.pump([30, 0, 30, 0])
+        self.authority.refused = None
+        return first
+
+    def test_refusedNotRepeated(self) -> None:
+        """After a refusal, a certificate that nobody reads is not requested again, even for a new root."""
+        self.refuse_renewal()
+        self.authority.change(3)
+        self.pass_days(2.9)
+        self.assertEqual(self.authority.signed, ["job"])
+
+    def test_refusedNoGauges(self) -> None:
+        """It does not set the gauges of a running service with the same name."""
+        self.refuse_renewal()
+        self.get()
+        self.assertEqual([gauge.value for gauge in self.leaves._gauges()][1:], [0, 0])
+
+    def test_refusedUsable(self) -> None:
+        """It is still returned while no other one can be issued."""
+        first = self.refuse_renewal()
+        self.pass_days(2.9)
+        self.authority.refused = PermissionDenied()
+        self.assertIs(self.get(token="job").value, first.value)
+
+    def test_refusedReadAgain(self) -> None:
+        """A blocking query starts its renewal again."""
+        index = self.refuse_renewal().index
+        self.assertGreater(self.get(min_index=index, token="job").index, index)
+
+    def test_refusedExpires(self) -> None:
+        """It is dropped when it has expired."""
+        self.refuse_renewal()
+        self.pass_days(3.1)
+        self.assertEqual(self.leaves._cached, {})
+
+    def test_refusedWhileWaiting(self) -> None:
+        """A refused renewal is repeated while a query waits."""
+        index = self.get(token="job").index
+        waiting = self.leaves.of_service("web", "job", index, 600.0)
+        self.refuse_renewal()
+        self.clock.pump([60, 0])
+        self.assertGreater(self.successResultOf(waiting).index, index)
+
     def set_clocks(self, days: float) -> None:
         """Set the wall clock, as after a suspension of the machine."""
         self.set_by += days * DAY

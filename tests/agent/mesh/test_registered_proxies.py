@@ -9,8 +9,9 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from tests import slow
-from tests.agent.cluster.envoys import SECRET
+from tests.agent.cluster.envoys import SECRET, hosts
 from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase, named_sources
+from txconsul.agent.mesh import queries
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.queries import SharedWatch
 from txconsul.agent.requests.agent_cache import AgentCache
@@ -280,3 +281,62 @@ class WithoutAuthorityTests(ProxiesTestCase):
         """An Envoy gets nothing that needs a certificate that it does not have: it would wait for that."""
         self.assertEqual(self.connect()[0].received, [])
         self.assertNotIn("leaf:old", str(self.connect("terminating-gateway")[0].has))
+
+
+@slow
+class ReleaseTests(ProxiesTestCase):
+    """A client agent releases only the data that no proxy needs."""
+
+    def setUp(self) -> None:
+        self.start()
+        self.add_instance("api", "10.1.0.1")
+
+    def files(self) -> set[str]:
+        self.cluster.advance(6)
+        return set(self.cluster["client1"].cache_disk.contents)
+
+    def test_otherProxy(self) -> None:
+        """What one proxy no longer needs stays stored for another one."""
+        self.sidecar("api")
+        self.gateway("ingress-gateway")
+        for listeners in ([{"Port": 81, "Services": [{"Name": "api"}]}], []):
+            self.write("ingress-gateway", "ingress-gateway", Listeners=listeners)
+            self.cluster.advance(6)
+        self.stop_server()
+        self.restart_client()
+        envoy, _ = self.connect()
+        self.cluster.advance(5)
+        self.assertEqual(hosts(envoy), ["10.1.0.1"])
+
+    def test_neededAgain(self) -> None:
+        """The responses and the certificate of a service that returns are stored again."""
+        self.gateway("terminating-gateway")
+        found = []
+        for services in ([{"Name": "old"}], [], [{"Name": "old"}]):
+            self.write("terminating-gateway", "terminating-gateway", Services=services)
+            found.append(self.files())
+        self.assertLess(found[1], found[0])
+        self.assertEqual(found[2], found[0])
+
+    def test_outage(self) -> None:
+        """Nothing is deleted while the data for a changed registration cannot be read, however long that takes."""
+        self.patch(queries, "INCOMPLETE_SECONDS", 1)
+        self.sidecar("api")
+        before = self.files()
+        self.stop_server()
+        for name in ("db", "cache"):
+            self.sidecar(name)
+            self.cluster.advance(20)
+        self.assertEqual(self.files(), before)
+
+    def test_lastingFailure(self) -> None:
+        """A query that always fails only delays the release."""
+        self.patch(queries, "INCOMPLETE_SECONDS", 20)
+        self.write("service-resolver", "far", Redirect={"Datacenter": "unknown"})
+        self.sidecar("far", "api", "db")
+        before = self.files()
+        self.sidecar("far", "api")
+        self.cluster.advance(30)
+        self.assertFalse(before - self.files())
+        self.add_instance("api", "10.1.0.2")
+        self.assertTrue(before - self.files())

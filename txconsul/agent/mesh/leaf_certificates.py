@@ -85,6 +85,8 @@ class _CachedLeaf:
     @ivar is_loaded: it is from the data directory.
     @ivar was_stored: it has been in the data directory.
     @ivar is_refused: the token had no permission for the last renewal.
+    @ivar was_read: a client has asked for it since the last refusal.
+    @ivar is_postponed: its renewal is due, and waits until a client asks for it.
     @ivar failure: why the last renewal failed, as a label of metrics; empty if it did not.
     @ivar rate_limited: how many renewals in a row the CA's rate limit has refused.
     """
@@ -95,7 +97,7 @@ class _CachedLeaf:
         self.driver: Driver
         self.issued: IssuedCert | None = None
         self.signer = ""
-        self.is_loaded = self.was_stored = self.is_refused = False
+        self.is_loaded = self.was_stored = self.is_refused = self.was_read = self.is_postponed = False
         self.failure, self.rate_limited = "", 0
         self.replaced_index = 0
         self.issued_at = 0.0
@@ -107,6 +109,11 @@ class _CachedLeaf:
     def idle(self) -> bool:
         """Whether it has no blocking query and no permanent user."""
         return not self.waiting and self.changed is None
+
+    @property
+    def is_abandoned(self) -> bool:
+        """Whether its renewal was refused and nobody has wanted it since, as after the end of a job."""
+        return self.is_refused and self.idle and not self.was_read
 
 
 class LeafCertificates(Service):
@@ -151,7 +158,7 @@ class LeafCertificates(Service):
         self._is_stopped = False
         self._watching: Deferred[None] | None = None
         self._offset = self._clock_offset()
-        self._clock_check = LoopingCall(self._adjust_to_wall_clock)
+        self._clock_check = LoopingCall(self._check_clock)
         self._clock_check.clock = signing_context.clock
         self._job = job or Job("leaf_certificates", signing_context.clock.seconds)
         #: The certificates in use whose last renewal failed.
@@ -177,7 +184,7 @@ class LeafCertificates(Service):
         """Of several certificates for one service, that which expires first is reported."""
         first: dict[tuple[str, str], tuple[int, _CachedLeaf]] = {}
         for subject, leaf in self._cached.items():
-            if leaf.issued is not None:
+            if leaf.issued is not None and not leaf.is_abandoned:
                 key = subject.service, "mesh-gateway" if subject.is_mesh_gateway else ""
                 end = unpack_time(leaf.issued.valid_before)
                 if key not in first or end < first[key][0]:
@@ -223,6 +230,13 @@ class LeafCertificates(Service):
         """Return the difference between the wall clock and the monotonic clock, in seconds."""
         return self._signing_context.now() - self._clock.seconds()
 
+    def _check_clock(self) -> None:
+        """Follow the wall clock, and drop the expired certificates that are not being renewed."""
+        self._adjust_to_wall_clock()
+        for subject, leaf in [*self._cached.items()]:
+            if leaf.is_postponed and not leaf.life.valid(self._clock.seconds()):
+                self._drop(subject)
+
     def _adjust_to_wall_clock(self) -> None:
         offset = self._clock_offset()
         set_by = offset - self._offset
@@ -254,7 +268,9 @@ class LeafCertificates(Service):
         leaf = self._get_or_add(subject)
         self._discard_if_too_old(leaf)
         self._cached[subject] = self._cached.pop(subject)  # move it to the end, as the most recently used
-        leaf.used_at = now
+        leaf.used_at, leaf.was_read = now, True
+        if leaf.is_postponed:
+            self._request(subject, leaf)
         valid = leaf.life.valid(now)
         index = 0 if leaf.issued is None else leaf.issued.modify_index
         if valid and min_index and (index > min_index or min_index == leaf.replaced_index != index):
@@ -285,6 +301,11 @@ class LeafCertificates(Service):
         """Store the certificate of a service for as long as a terminating gateway is registered."""
         if self._stored is not None:
             self._stored.add_link(gateway_id, name)
+
+    def stop_keeping(self, gateway_id: str, name: str) -> None:
+        """Undo L{keep_for}, since the gateway no longer represents the service."""
+        if self._stored is not None:
+            self._stored.remove_link(gateway_id, name)
 
     def adopt(
         self, subject: Subject, issued: IssuedCert, changed: Callable[[IssuedCert, IndexedCARoots], object]
@@ -352,6 +373,9 @@ class LeafCertificates(Service):
         """Request a new certificate. If the old one was not used for long, drop it instead."""
         if leaf.idle and self._clock.seconds() - leaf.used_at > UNUSED_SECONDS_MAX:
             self._drop(subject)
+            return
+        leaf.is_postponed = leaf.is_abandoned
+        if leaf.is_postponed:
             return
         request = Deferred.fromCoroutine(self._sign(subject, leaf)).addCallback(self._on_signed, subject, leaf)
         request.addErrback(self._signing_failed, subject, leaf)
@@ -426,12 +450,14 @@ class LeafCertificates(Service):
         self._adjust_to_wall_clock()
         self._discard_if_too_old(leaf)
         now, error = self._clock.seconds(), reason.value
-        if isinstance(error, PermissionDenied) and self._stored is not None:
-            leaf.is_refused = True
-            self._stored.delete(subject)
+        if isinstance(error, PermissionDenied):
+            leaf.is_refused, leaf.was_read = True, False
+            if self._stored is not None:
+                self._stored.delete(subject)
         is_busy = isinstance(error, ca.SigningTooOften)
         if leaf.issued is not None:
-            (self._rate_limited if is_busy else self._not_renewed).add()
+            if self._is_in_use(leaf) or not leaf.is_abandoned:
+                (self._rate_limited if is_busy else self._not_renewed).add()
             leaf.failure = "rate_limited" if is_busy else "signing_error"
             leaf.rate_limited = leaf.rate_limited + 1 if is_busy else 0
         leaf.life.failed(now, busy=is_busy)

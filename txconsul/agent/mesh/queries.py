@@ -5,8 +5,10 @@ query starts at its first use, is repeated as a blocking query, and ends when no
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Hashable
 from functools import partial
+from math import inf
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 
 from msgspec.structs import replace
@@ -14,6 +16,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
+from txconsul.agent.mesh.kept_data import KeptData, Need
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.door.authorizer import Authorizer
@@ -31,6 +34,8 @@ Request = TypeVar("Request", bound=ReadRequest)
 
 #: Maximum duration of one blocking query, in seconds.
 WAIT_SECONDS = 600
+#: Seconds for which a query without a result delays the release of unused data, although servers respond.
+INCOMPLETE_SECONDS = 600
 
 
 class SharedWatch(BlockingWatch[T]):
@@ -51,6 +56,13 @@ class SharedWatch(BlockingWatch[T]):
         self.subscribers: dict[Callable[[], object], None] = {}
         super().__init__(query, self._notify, clock)
 
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether it has neither a result nor a denial."""
+        if self.error is None:
+            return not self.version
+        return self.value is None and not isinstance(self.error, PermissionDenied)
+
     def stop(self) -> None:
         super().stop()
         self._changed, self.error = lambda: None, None  # both refer to this object, the error by its traceback
@@ -70,6 +82,7 @@ class SharedWatches:
 
     def __init__(self, sources: ProxySources) -> None:
         self.sources = sources
+        self.users: Counter[tuple[str, Need]] = Counter()
         self._watches: dict[Hashable, SharedWatch[Any]] = {}
 
     def subscribe(self, key: Hashable, name: str, query: Query[T], changed: Callable[[], object]) -> SharedWatch[T]:
@@ -109,6 +122,7 @@ class SharedWatches:
 class _Cached(NamedTuple):
     arguments: object
     used: _Versions
+    needs: set[Need]
     value: Any
 
 
@@ -119,23 +133,24 @@ class Queries:
     @ivar authorizer: the permissions of the token in this update. Functions for L{cached} must not use it.
     @ivar locality: that of the proxy; without a region if it has none.
     @ivar envoys_secrets: the names of the secrets that Envoy has from an earlier stream.
-    @ivar reads: if it is set, it gets each method with its request.
+    @ivar kept: what the agent caches and stores for these queries.
     """
 
     def __init__(self, proxy_id: str, token: str, watches: SharedWatches, changed: Callable[[], object]) -> None:
         """@param changed: called when a result has changed, or a query has failed."""
         self.token = token
-        self._proxy_id = proxy_id
         self.sources = watches.sources
         self.datacenter = watches.sources.datacenter
         self.authorizer: Authorizer
         self.locality = Locality()
-        self.reads: set[tuple[str, ReadRequest]] | None = None
+        self.kept = KeptData(proxy_id, token, watches.sources, watches.users)
         self.envoys_secrets: frozenset[str] = frozenset()
         self._watches = watches
         self._changed = changed
         self._subscribed: set[SharedWatch[Any]] = set()
         self._used: _Versions = {}
+        self._needs: set[Need] = set()
+        self._incomplete_since = inf
         #: The queries for whose first result no update waits any more.
         self._overdue: set[SharedWatch[Any]] = set()
         #: The results of L{cached} in this update, and in the one before.
@@ -181,13 +196,16 @@ class Queries:
 
     def keep(self, method: Method[Request, ReadResponse[T]], request: Request) -> None:
         """Store the responses to a read in the data directory, if the proxy is registered at this client agent."""
-        self.sources.door.keep_for(self._proxy_id, self.token, method.name, request)
-        if self.reads is not None:
-            self.reads.add((method.name, request))
+        if not self.sources.has_state_of(request.datacenter):
+            self._need((method.name, request))
 
     def keep_certificate(self, name: str) -> None:
         """The same for the certificate of a terminating gateway's linked service."""
-        self.sources.leaves.keep_for(self._proxy_id, name)
+        self._need(name)
+
+    def _need(self, need: Need) -> None:
+        self.kept.add(need)
+        self._needs.add(need)
 
     def has_failed(self, kind: type[Exception]) -> bool:
         """Return whether a query that the present function for L{cached} has used fails with this kind of error."""
@@ -208,13 +226,15 @@ class Queries:
             or any(watch.version != version for watch, version in cached.used.items())
             or not self._subscribed.issuperset(cached.used)
         ):
-            outer, self._used = self._used, {}
+            outer = self._used, self._needs
+            self._used, self._needs = {}, set()
             try:
                 value = compute(self, *arguments, **keywords)
-                cached = _Cached((arguments, keywords), self._used, value)
+                cached = _Cached((arguments, keywords), self._used, self._needs, value)
             finally:
-                self._used = outer
+                self._used, self._needs = outer
         self._cached[compute, key] = cached
+        self._needs |= cached.needs
         for watch, version in cached.used.items():
             self._used.setdefault(watch, version)
         result: T = cached.value
@@ -226,6 +246,7 @@ class Queries:
         """Start an update."""
         self.authorizer = authorizer
         self._used, self._earlier, self._cached = {}, self._cached, {}
+        self._needs = set()
         if envoys_secrets != self.envoys_secrets:
             self.envoys_secrets, self._earlier = envoys_secrets, {}
 
@@ -262,8 +283,27 @@ class Queries:
             self._watches.unsubscribe(watch, self._changed)
             yield
 
-    def stop_in_steps(self) -> Steps[None]:
-        """End all queries."""
+    def release_unused(self) -> Steps[None]:
+        """
+        Release the cached and stored data that this update has not used. Call L{stop_unused} first.
+
+        A result that is still missing may lead to that data again, so the release waits for it. Some queries fail for
+        ever, so it stops waiting when a server sends any change after L{INCOMPLETE_SECONDS}.
+        """
+        if any(watch.is_unanswered and watch.is_awaited for watch in self._used):
+            self._incomplete_since = min(self._incomplete_since, self.sources.clock.seconds())
+            if all(watch.changed_at < self._incomplete_since + INCOMPLETE_SECONDS for watch in self._used):
+                return
+        self._incomplete_since = inf
+        yield from self.kept.keep_only(self._needs)
+
+    def stop_in_steps(self, releases_cache: bool = False) -> Steps[None]:
+        """
+        End all queries.
+
+        @param releases_cache: also end the cache's refreshing of their responses, which would go on for days.
+        """
         self._used, self._cached = {}, {}
         yield from self.stop_unused()
+        yield from self.kept.close(releases_cache)
         del self._changed  # it refers to the stream, which refers to this object

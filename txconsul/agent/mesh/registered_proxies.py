@@ -147,7 +147,7 @@ class RegisteredProxies(Service):
                 self._running[id] = _ProxyQueries(id, tokens, self.watches, self._rate, self._entrance)
             self._running[id].schedule_update()
         elif id in self._running:
-            self._running.pop(id).stop(is_replaced=is_kept)
+            self._running.pop(id).stop(self._streams[id][-1] if is_kept and id in self._streams else None)
 
     def _tokens_of(self, id: str) -> list[tuple[str, bool]]:
         """The tokens to try for a proxy, each with whether it is a built-in one."""
@@ -195,15 +195,16 @@ class _ProxyQueries:
         elif not self._is_stopped:
             self._rate.request(self._update)
 
-    def stop(self, is_replaced: bool) -> None:
-        """End all queries. @param is_replaced: by a stream, so that the cache needs only what that reads."""
+    def stop(self, successor: Queries | None) -> None:
+        """End all queries. @param successor: those of a stream, so that the cache needs only what they read."""
         self._is_stopped = True
         self._rate.withdraw(self._update)
         if self._updating is not None:
             self._updating.cancel()
         self._watch_only([])
-        if is_replaced and self._current is not None:
-            self._rate.slices.run(_stop_and_release(self._current[0]))
+        if successor is not None and self._current is not None:
+            successor.kept.take_over(self._current[0].kept)
+            self._rate.slices.run(self._current[0].stop_in_steps(releases_cache=True))
             self._current = None
         self._replace_queries()
         self._stop_replaced()
@@ -249,6 +250,10 @@ class _ProxyQueries:
                 else:
                     snapshot = yield from state.snapshot(registration)
                 yield from queries.stop_unused()
+            for earlier in self.replaced:
+                queries.kept.take_over(earlier.kept)
+            if snapshot is not None:  # a built-in proxy reads less than an Envoy that may start in its place
+                yield from queries.release_unused()
             # Envoy's own token may see gateways that this one does not.
             yield from self._note_missing_gateway(snapshot if authorizer.reads_catalog else None)
             break
@@ -281,7 +286,6 @@ class _ProxyQueries:
             self._replace_queries()
             # A callback of its own, since the replaced queries may still be subscribers.
             queries = Queries(self._id, token, self._watches, partial(self.schedule_update))
-            queries.reads = set()
             self._current = queries, ProxyState(queries, "", "")
         return self._current
 
@@ -304,11 +308,3 @@ class _ProxyQueries:
                 self._watched_tokens[token] = self._watches.sources.door.watch_token(
                     token, self._on_permissions_changed
                 )
-
-
-def _stop_and_release(queries: Queries) -> Steps[None]:
-    """End queries, and the cache's refreshing of their responses. That would go on for days."""
-    yield from queries.stop_in_steps()
-    for method, request in queries.reads or ():
-        queries.sources.door.release(queries.token, method, request)
-        yield

@@ -55,7 +55,7 @@ class StoredLeaves:
         self._tokens = tokens
         if tokens is not None:
             tokens.on_refused.append(self._delete_token)
-        stored.on_checked.append(self._confirm_current)
+        stored.on_checked += [owners.forget_removed, self._confirm_current]
         stored.on_late_contact.append(owners.call_listeners)
         stored.on_first_cluster = owners.call_listeners  # those that the servers' root has signed are stored again
 
@@ -133,6 +133,17 @@ class StoredLeaves:
     def delete(self, subject: Subject) -> None:
         """Delete a certificate, if it is stored."""
         self._stored.delete(_KIND, _key_of(subject))
+
+    def remove_link(self, gateway_id: str, name: str) -> None:
+        """Delete a terminating gateway's certificates for a former service, unless another local service needs them."""
+        self._owners.remove_link(gateway_id, name)
+        start = f"[{json.dumps(name)},"
+        for key in self._stored.keys(_KIND):
+            if key.startswith(start) and (item := self._stored.get(_KIND, key)) is not None:
+                if others := item.owners - {gateway_id}:
+                    self._stored.set_owners(_KIND, key, others)
+                else:
+                    self._stored.delete(_KIND, key)
 
     def delete_unusable(self, signer: str, now: float) -> None:
         """Delete the certificates that have expired, or that the CA's active key has not signed."""

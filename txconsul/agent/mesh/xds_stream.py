@@ -238,6 +238,7 @@ class XDSStream:
             self._log_once([(LogLevel.warn, "Envoy waits", self._source.missing)])
         if snapshot is not None:
             yield from self._queries.stop_unused()
+            yield from self._queries.release_unused()
             if self._waits_for(snapshot):
                 return None
         cancel(self._waiting)

@@ -249,9 +249,19 @@ class AgentCache:
             if self._stored.responses.add_owner(service_id, key):
                 self._store_present(key)
 
+    def stop_keeping(self, service_id: str, method: str, request: ReadRequest) -> None:
+        """Undo L{keep_for}, for all tokens of the service."""
+        if self._stored is not None and method in self._kinds:
+            self._stored.responses.remove_owner(service_id, method, self._key(method, request, "")[1])
+
     def release(self, token: str, method: str, request: ReadRequest) -> None:
-        """Stop refreshing a proxy's response, unless a request waits for it, or it could not be fetched again now."""
-        entry = self._core.entry(self._key(method, request, token))
+        """Stop refreshing a proxy's response, unless DNS or a waiting request needs it, or no server responds."""
+        if method not in self._kinds:
+            return
+        key = self._key(method, request, token)
+        if self._stored is not None and self._stored.responses.is_for_dns(key):
+            return
+        entry = self._core.entry(key)
         if entry is not None and entry.kind.by_token and not entry.waiters and entry.lost_at is None:
             self._core.remove(entry, NoCachedResponse())
             self._driver.drain()

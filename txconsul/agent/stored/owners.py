@@ -105,10 +105,14 @@ class ItemOwners(Service):
         self._work = self._slices.queue(self._run_listeners())
         self._work.addErrback(lambda reason: reason.trap(CancelledError))
 
-    def _run_listeners(self) -> Steps[None]:
+    def forget_removed(self) -> None:
+        """Forget the tokens and links of the services that are no longer registered."""
         self._used = {id: tokens for id, tokens in self._used.items() if self.is_registered(id)}
         self._linked = {id: names for id, names in self._linked.items() if self.is_registered(id)}
         self._index = None  # it may have former names and tokens
+
+    def _run_listeners(self) -> Steps[None]:
+        self.forget_removed()
         for listener in self._listeners:
             yield from listener()
 
@@ -145,6 +149,11 @@ class ItemOwners(Service):
             if self._index is not None:
                 self._index.setdefault(("link", name), set()).add(gateway_id)
             self.call_listeners()
+
+    def remove_link(self, gateway_id: str, name: str) -> None:
+        """Note that the local terminating gateway C{gateway_id} no longer represents the service C{name}."""
+        self._linked.get(gateway_id, set()).discard(name)
+        self._index = None
 
     def is_registered(self, service_id: str) -> bool:
         """Return whether the service with an ID is registered at this agent."""

@@ -47,6 +47,16 @@ class ResponseOwners:
         self._remove(service_id, lost)
         return lost
 
+    def discard(self, service_id: str, method: str, request: bytes) -> list[ResponseKey]:
+        """Forget that a local service has sent a request, with any token. Return the keys of the responses."""
+        lost = []
+        for token, keys in self._keys.get(service_id, {}).items():
+            if (key := (method, request, token)) in keys:
+                keys.remove(key)
+                lost.append(key)
+        self._remove(service_id, set(lost))
+        return lost
+
     def keep_only(self, is_registered: Callable[[str], bool]) -> None:
         """Forget which responses a service has read, for each service that is no longer registered."""
         for service_id in [id for id in self._keys if not is_registered(id)]:

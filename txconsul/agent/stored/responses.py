@@ -139,6 +139,15 @@ class StoredResponses:
             self._set_owners(lost, without=service_id)
         return not self._set_owners(key)
 
+    def remove_owner(self, service_id: str, method: str, request: bytes) -> None:
+        """Delete the responses to a request that a local service no longer sends, unless other services need them."""
+        for lost in self._owners.discard(service_id, method, request):
+            self._set_owners(lost, without=service_id)
+
+    def is_for_dns(self, key: ResponseKey) -> bool:
+        """Return whether a DNS query has needed the cached response C{key}."""
+        return key in self._for_dns
+
     def add_dns_request(self, key: ResponseKey) -> bool:
         """
         Record that a DNS query needs the cached response C{key}, so that the response is stored on disk when it next
