@@ -192,3 +192,15 @@ class NoPauseTests(JoiningTestCase):
             self.assertEqual(ask(self.primary, "GET", "config/service-defaults/web").status, 404)
             self.assertEqual(self.lines("paused"), [])
             self.cluster.stop()
+
+    def test_tokenOfPrimary(self):
+        """A datacenter that ran alone and unused lets a token of the primary set its replication token."""
+        for tokens in ({}, {"initial_management": "5d0c7e52-8a41-4b36-9f17-2c6e3b9a4d80"}):
+            self.start_apart(**REPLICATED)
+            self.secondary.configuration["acl"] = acl(enable_token_replication=True, tokens=tokens)
+            self.wipe(self.secondary, same_id=True)
+            self.cluster.advance(5)
+            self.secondary.configuration["retry_join_wan"] = [self.primary.name]
+            self.set_primary("dc1")
+            self.put(self.secondary, "agent/token/replication", {"Token": ROOT})
+            self.cluster.stop()

@@ -80,8 +80,20 @@ def has_replicated_policies(store: Store) -> bool:
 
 
 def has_replicated_tokens(store: Store) -> bool:
-    """Whether it has copied all tokens and policies at least once. The anonymous token comes last."""
-    return ANONYMOUS_SECRET in store.tables.acl.tokens.rows and has_replicated_policies(store)
+    """
+    Whether it has copied all tokens and policies at least once. The anonymous token comes last. If that is the only
+    one, the datacenter has created it while it ran alone: a copy has the replication token too.
+    """
+    tokens = store.tables.acl.tokens.rows
+    return ANONYMOUS_SECRET in tokens and len(tokens) > 1 and has_replicated_policies(store)
+
+
+def _has_only_initial_tokens(server: ServerContext) -> bool:
+    """Return whether a datacenter ran alone with a management token, has accepted its primary, but cannot copy yet."""
+    store = server.store
+    return (
+        len(store.tables.acl.tokens.rows) == 2 and bool(store.acl_tokens.bootstrap_index) and not server.acl.has_tokens
+    )
 
 
 def primary_tokens_in_use(server: ServerContext) -> PrimaryTokenCache | None:
@@ -96,8 +108,12 @@ def is_in_replica(server: ServerContext, secret: str) -> bool:
     In a datacenter that replicates tokens: whether its state decides about a secret, and not the primary's. A server
     that has not caught up cannot know, and must leave the request to its leader.
     """
-    if has_replicated_tokens(server.store) or not server.status.caught_up or not server.primary:
+    if not server.status.caught_up or not server.primary:
         return True
+    if has_replicated_tokens(server.store):
+        return (
+            not _has_only_initial_tokens(server) or (secret or ANONYMOUS_SECRET) in server.store.tables.acl.tokens.rows
+        )
     token = server.store.tables.acl.tokens.rows.get(secret)
     return token is not None and token.local
 
