@@ -1,6 +1,6 @@
 """
 Simulates a federation of three datacenters: first a phase with faults, then one in which it must converge. In some
-worlds, the secondaries must then work without the primary.
+worlds, the secondaries must then work without the primary, or the primary changes several times.
 
 The clients check the rules about single requests. An unexpected error in the log is a failure.
 """
@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 
 from simulation.agents import TOKEN
 from simulation.datacenters.absent_primary import AbsentPrimary, can_lose_primary
+from simulation.datacenters.changing_primaries import ChangingPrimaries, can_change_primaries
 from simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
 from simulation.datacenters.faults import DatacentersFaults
 from simulation.datacenters.federation import SimulatedFederation
@@ -42,6 +43,8 @@ LONG_SHARE = 0.04
 LONG_FAULT_SECONDS = (60.0, 150.0)
 #: The share of simulations that end with an absence of the primary, if their secondaries have the tokens.
 ABSENT_PRIMARY_SHARE = 0.25
+#: The share of the others that end with changes of the primary, if all datacenters have the tokens.
+CHANGING_PRIMARIES_SHARE = 0.15
 CLIENTS = (LocalClient, RemoteClient, FailoverClient, ReplicatedWriter, MeshClient)
 
 
@@ -146,6 +149,12 @@ class DatacentersWorld:
             for client in clients:
                 client.stop()
             await AbsentPrimary(federation, rng, self.trace).run()
+        elif rng.random() < CHANGING_PRIMARIES_SHARE and can_change_primaries(federation):
+            for client in clients:
+                client.stop()
+            await ChangingPrimaries(federation, rng, self.trace).run()
+            for check in (partial(check_replicated, federation), self._check_mesh):
+                await federation.eventually("federation_converges", check)
 
     async def _check_mesh(self) -> None:
         await check_mesh(self.federation, self.next_value())

@@ -53,6 +53,16 @@ class DatacentersTests(SynchronousTestCase):
             self.assertHolds([0])
 
     @long_search
+    def test_changingPrimaries(self) -> None:
+        """Small federations in which an operator promotes, undoes and rebuilds."""
+        with (
+            patch.multiple(world, CLIENTS=(), ABSENT_PRIMARY_SHARE=0.0, CHANGING_PRIMARIES_SHARE=1.0),
+            patch.multiple(faults, PROCEDURES={"nothing": 1}),
+            patch.multiple(federation, LAYOUTS=((1, 1, 1),), TOKEN_REPLICATION_SHARE=1.0),
+        ):
+            self.assertHolds(range(4))
+
+    @long_search
     def test_moreSeeds(self) -> None:
         """Worlds that once failed in rare ways. Each starts a federation of its own, which takes seconds."""
         self.assertHolds(failed_seeds("more-datacenters"))
@@ -84,11 +94,12 @@ class MistakeTests(PlantedErrorCase):
     """Each rule finds a planted error. The worlds have only the clients and faults that matter for it."""
 
     def assertFinds(
-        self, rule, clients, procedure="nothing", fault="slow_link", servers=1, absences=0.0, **shares
+        self, rule, clients, procedure="nothing", fault="slow_link", servers=1, absences=0.0, changes=0.0, **shares
     ) -> None:
         """One of a few worlds violates a rule. @param shares: constants of L{federation}."""
         with (
             patch.multiple(world, CLIENTS=clients, SEEDS_PER_FEDERATION=1, ABSENT_PRIMARY_SHARE=absences),
+            patch.multiple(world, CHANGING_PRIMARIES_SHARE=changes),
             patch.multiple(faults, PROCEDURES={procedure: 1}, LINK_FAULTS=(fault,)),
             patch.multiple(federation, **{"LATE_SHARE": 0.0, "ACL_SHARE": 1.0, "TOKEN_REPLICATION_SHARE": 1, **shares}),
         ):
@@ -191,6 +202,12 @@ class MistakeTests(PlantedErrorCase):
         self.patch(VerifiedSource, "_is_known", is_known)
         self.assertFinds("empty_primary_wipes_nothing", [], "empty_primary")
         self.assertFinds("trust_domain_is_kept", [MeshClient], "empty_primary", ACL_SHARE=0.0)
+
+    @planted_error
+    def test_olderPrimary(self) -> None:
+        """Datacenters that take each new primary for the newer one."""
+        self.patch(VerifiedSource, "_is_newer", lambda source, seen: True)
+        self.assertFinds("writes_are_not_undone", [], changes=1.0)
 
     @planted_error
     def test_undistributedRoot(self) -> None:

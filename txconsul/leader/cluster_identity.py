@@ -40,6 +40,7 @@ class ClusterIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
     @ivar roots: the IDs of its root certificates.
     @ivar servers: the IDs in its Raft configuration.
     @ivar origin: see L{txconsul.state.origin}.
+    @ivar descent: see L{txconsul.state.descent}.
     """
 
     acls: str = ""
@@ -47,6 +48,7 @@ class ClusterIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
     roots: tuple[str, ...] = ()
     servers: tuple[str, ...] = ()
     origin: str = ""
+    descent: tuple[str, ...] = ()
 
     def updated(self, seen: ClusterIdentity) -> ClusterIdentity:
         """This identity with newer facts of the same cluster."""
@@ -78,7 +80,7 @@ async def read_identity(ask: Ask, datacenter: str, token: str, *, is_primary: bo
         if configuration.origin == NO_ORIGIN_YET:
             raise Unavailable(f"the first leader of datacenter {datacenter} has not written anything yet")
         ids = sorted([server.id for server in configuration.servers or ()])
-        return {"servers": tuple(ids), "origin": configuration.origin}
+        return {"servers": tuple(ids), "origin": configuration.origin, "descent": tuple(configuration.descent or ())}
 
     async def acls() -> dict[str, object]:
         anonymous = ACLTokenGetRequest(datacenter=datacenter, token_id=ANONYMOUS, token_id_type=BY_ACCESSOR)

@@ -175,6 +175,9 @@ class ReplicatedType(Protocol[Item]):
     def present(self) -> Sequence[Item]:
         """The records of this datacenter."""
 
+    def local_index(self) -> int:
+        """Return the index of the last change in this datacenter that a user may have made."""
+
     def is_same(self, ours: Item, theirs: Item, /) -> bool:
         """Whether two records are equal."""
 
@@ -254,8 +257,13 @@ class Replication(Service, ABC):
         """Compare now, without changing anything."""
 
     @abstractmethod
-    async def loss(self) -> ReplicationLoss:
-        """Count what a round would now delete or overwrite, except what a new cluster creates by itself."""
+    async def loss(self, diverged_at: int | None) -> ReplicationLoss:
+        """
+        Count what a round would now delete or overwrite, except what a new cluster creates by itself.
+
+        @param diverged_at: the source lacks a primary's writes after this local index. If there were any, a record
+            that only the source has counts too, since it may have been deleted.
+        """
 
     @abstractmethod
     async def copy(self, min_index: int) -> int:
@@ -373,16 +381,19 @@ class Replicator(Replication, Generic[Item]):
             overwritten=tuple(map(self._type.label, overwritten[:NAMES_MAX])),
         )
 
-    async def loss(self) -> ReplicationLoss:
+    async def loss(self, diverged_at: int | None) -> ReplicationLoss:
         replicated_type, slices = self._type, self._server.slices
         keys = await slices.run(self._keys_of_users(replicated_type.present()))
-        if not keys:
+        may_have_deleted = diverged_at is not None and replicated_type.local_index() > diverged_at
+        if not keys and not may_have_deleted:
             return ReplicationLoss(self.subject, 0)
         try:
             listed = (await replicated_type.list_remote(QueryOptions())).value
         except TxconsulError as error:
-            return ReplicationLoss(self.subject, len(keys), str(error))
+            return ReplicationLoss(self.subject, len(keys) or 1, str(error))
         gone, changed = await slices.run(self._differences(listed, replicated_type.present()))
+        if may_have_deleted:
+            keys |= await slices.run(self._keys_of_users(changed))
         return ReplicationLoss(self.subject, len(keys.intersection(map(replicated_type.key, chain(gone, changed)))))
 
     def _keys_of_users(self, present: Sequence[Item]) -> Steps[set[Hashable]]:

@@ -1,8 +1,8 @@
 """
 Pauses replication from an unknown cluster, if it would delete or overwrite what users have made.
 
-A source is unknown if it is another cluster than before, such as a primary datacenter with empty disks. So is the first
-primary of a datacenter that was its own, unless the two were federated before.
+A source is unknown if it is another cluster than before, such as a primary datacenter with empty disks. So is any other
+primary than the present one, unless it was promoted later; see L{txconsul.state.descent}.
 
 The identity of each source is in the system metadata, so it outlasts restarts and leaders. The pause itself is not
 stored: each attempt compares again, and so notices that the source was restored.
@@ -41,10 +41,10 @@ from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetad
 from txconsul.records.operator.replication_sources import PendingDeletions, SourceConfirmation
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import server_of
+from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.state.descent import IDENTITY_KEYS, PRIMARY_KEY, extends, primary_identity_key, stored_descent
 
-#: The prefixes of the keys in the system metadata: of identities, and of the times of the last successes.
-IDENTITY_KEYS = "txconsul-source/"
+#: The prefix of the keys in the system metadata that have the times of the last successes.
 SUCCESS_KEYS = "txconsul-replicated/"
 #: While a replication works, the time of its last success is stored after so many seconds.
 STORE_SUCCESS_SECONDS = 600
@@ -52,11 +52,13 @@ STORE_SUCCESS_SECONDS = 600
 CHECK_SECONDS = 2.0
 #: Seconds for which a cluster whose data would replace copies is not compared again. That lists all its records.
 COMPARE_SECONDS = 15.0
-#: The advice for a datacenter that was its own primary.
-_FIRST_ACTION = (
+#: Seconds within which a datacenter is expected to take over, after its last server has named another primary.
+PROMOTION_SECONDS = 30.0
+#: The advice for a datacenter with a new primary, and for one that was its own primary.
+_COPY_ACTION = (
     "Copy what you need to the primary, and then run txconsul operator datacenter confirm-primary in this datacenter."
-    " Or remove primary_datacenter from its servers, and restart them."
 )
+_FIRST_ACTION = f"{_COPY_ACTION} Or remove primary_datacenter from its servers, and restart them."
 
 
 def _write(server: ServerContext, key: str, value: str | None) -> Deferred[object]:
@@ -82,12 +84,13 @@ class VerifiedSource(ReplicationSource):
         self._agreement = agreement
         self._server = server
         self._is_primary = datacenter == server.primary
-        self.key = f"{IDENTITY_KEYS}{'primary' if self._is_primary else 'keys'}/{datacenter}"
+        self.key = primary_identity_key(datacenter) if self._is_primary else f"{IDENTITY_KEYS}keys/{datacenter}"
         self.replications: list[Replication] = []
         self.token = ""
         self.job = Job("replication_source", server.clock.seconds, datacenter)
         self._writing = DeferredLock()
         self._is_following = False
+        self._expects_promotion_until = 0.0
         self._last_seen = ClusterIdentity()
         #: How often the origin or all servers were others than at the check before.
         self._replacements = 0
@@ -115,10 +118,25 @@ class VerifiedSource(ReplicationSource):
         """Return whether this datacenter was its own primary, and has not accepted this one yet."""
         return self._is_primary and self._agreement.is_becoming_secondary()
 
+    def _former_primary(self) -> str:
+        """Return the primary in the state, if this source is to replace it."""
+        stored = self._agreement.stored()
+        return stored if self._is_primary and stored != self.datacenter else ""
+
+    def _is_new_primary(self) -> bool:
+        """Return whether this is the configured primary, but not yet the one whose data are here."""
+        is_stored = self.key in self._server.store.tables.metadata.rows
+        return self._is_primary and (self._is_first() or bool(self._former_primary()) or not is_stored)
+
     def _known(self) -> ClusterIdentity:
         """Return the identity of the cluster from which the data here is."""
-        if self._is_first():
-            return own_identity(self._server.store)
+        if not self._is_new_primary():
+            return self._stored()
+        store, had_primary = self._server.store, self._is_first() or self._former_primary()
+        descent = stored_descent(store, self._agreement.datacenter) if had_primary else ()
+        return msgspec.structs.replace(own_identity(store), descent=descent)
+
+    def _stored(self) -> ClusterIdentity:
         entry = self._server.store.tables.metadata.rows.get(self.key)
         return ClusterIdentity() if entry is None else msgspec.json.decode(entry.value, type=ClusterIdentity)
 
@@ -133,9 +151,9 @@ class VerifiedSource(ReplicationSource):
         return seen
 
     async def _is_known(self, seen: SeenIdentity) -> bool:
-        if self._is_first():
-            return were_federated(self._known(), seen.identity)
-        is_same = is_same_cluster(self._known(), seen)
+        if self._is_new_primary() and (is_newer := self._is_newer(seen)) is not None:
+            return is_newer
+        is_same = is_same_cluster(self._stored(), seen)
         if is_same is not None:
             return is_same
         # Without an origin, ACLs and a mesh, only the data show whether new servers have the old state.
@@ -145,13 +163,42 @@ class VerifiedSource(ReplicationSource):
                 return False
         return True
 
+    def _is_newer(self, seen: SeenIdentity) -> bool | None:
+        """Return whether a new primary continues the data here; None if nothing speaks for or against that."""
+        own, other = self._known(), seen.identity
+        if (is_newer := extends(other.descent, own.descent)) is not None:
+            return is_newer
+        if self._is_first():
+            was_promoted = bool(self._former_primary())
+            return not was_promoted and were_federated(own, other)
+        if own.descent and "servers" in seen.errors:  # it may have a list, which another token will show
+            return False
+        has_mesh = other.roots or "trust_domain" in seen.errors
+        return False if own.roots and has_mesh and not were_federated(own, other) else None
+
+    def _diverged_at(self, other: ClusterIdentity) -> int | None:
+        """Return the index after which records that a new primary still has may have been deleted here, if any."""
+        own = self._known()
+        is_related = were_federated(own, other) or not set(own.descent).isdisjoint(other.descent)
+        if not (self._is_new_primary() and is_related):
+            return None
+        accepted = self._server.store.tables.metadata.rows.get(PRIMARY_KEY)
+        index = 0 if accepted is None else accepted.modify_index
+        if extends(other.descent, own.descent) is None:
+            has_followed = own.roots and set(own.roots).issubset(other.roots)  # each promotion adds a root
+            return None if has_followed else index
+        missed = len(set(own.descent).difference(other.descent))
+        if not missed and not self._is_first():
+            return None
+        return index if missed <= 1 else 0
+
     async def _describe_losses(self, other: ClusterIdentity) -> str:
         """
         Count the work of users that is lost by following another cluster; empty for none. The copies here may be the
         last ones, so any doubt counts as a loss.
         """
-        server = self._server
-        losses = [await replication.loss() for replication in self.replications]
+        server, diverged_at = self._server, self._diverged_at(other)
+        losses = [await replication.loss(diverged_at) for replication in self.replications]
         if self._is_first() and server.token_resolver is not None and not server.acl.replicates_tokens:
             # They stay in the state, but only those of the primary are valid then.
             losses.append(ReplicationLoss("ACL tokens", await server.slices.run(count_tokens_of_users(server.store))))
@@ -202,24 +249,29 @@ class VerifiedSource(ReplicationSource):
         self._resume()
 
     async def _update(self, seen: ClusterIdentity) -> None:
-        await self._remember(seen if self._is_first() else self._known().updated(seen))
+        await self._remember(seen if self._is_new_primary() else self._known().updated(seen))
 
     async def _follow(self, other: ClusterIdentity) -> None:
-        if self._is_first() or other != self._known():
+        if self._is_new_primary() or other != self._known():
             await self._remember(other)
             self._log.info(
                 "Following the new cluster of datacenter={name}, since no copy here is lost by it", name=self.datacenter
             )
 
-    def follow_servers(self, alive: Collection[str]) -> None:
+    def follow_servers(self, alive: Collection[ServerParts]) -> None:
         """
-        Read the identity again if it has only servers, and lacks one that is alive. No query notices a new server, so
-        one after the other could be replaced until the source looks like another cluster.
+        Read the identity again after changes that no query notices. One is the promotion of the source. The other is a
+        new server, if the identity has only servers: all could be replaced until the source looks like another cluster.
         """
-        known = self._known()
-        if known.origin or known.acls or known.roots or self.problem or self._is_following:
+        now = self._server.clock.seconds()
+        if self._is_primary and any(one.primary_datacenter not in ("", self.datacenter) for one in alive):
+            self._expects_promotion_until = now + PROMOTION_SECONDS
+        if self.problem or self._is_following or self._is_new_primary():
             return
-        if known.servers and not set(known.servers).issuperset(alive):
+        known = self._known()
+        has_only_servers = known.servers and not (known.origin or known.acls or known.roots)
+        lacks_server = has_only_servers and any(one.id not in known.servers for one in alive)
+        if lacks_server or now < self._expects_promotion_until:
             self._is_following = True
             Deferred.fromCoroutine(self._verify()).addBoth(self._on_followed)
 
@@ -232,9 +284,9 @@ class VerifiedSource(ReplicationSource):
         """Store the identity of the source. A datacenter that was its own primary becomes a secondary by that."""
         if is_first := self._is_first():
             self._agreement.check_role()
-        if is_first or identity != self._known():
+        if self._is_new_primary() or identity != self._known():
             await _write(self._server, self.key, msgspec.json.encode(identity).decode())
-        if is_first:
+        if is_first or self._former_primary():
             await self._agreement.store_primary()
 
     def _remedy(self) -> str:
@@ -247,6 +299,9 @@ class VerifiedSource(ReplicationSource):
         if self._is_first():
             reason, advice = f"{here} was its own primary and has not accepted {self.datacenter}", f". {_FIRST_ACTION}"
             self.job.advice = _FIRST_ACTION
+        elif former := self._former_primary():
+            self.job.advice = f'{_COPY_ACTION} Or set primary_datacenter = "{former}" again.'
+            reason, advice = f"{self.datacenter} is not known to have the data of {former}", f". {self.job.advice}"
         else:
             reason, advice = f"{self.datacenter} is another cluster than before", f": {self._remedy()}"
         cause = f"datacenter {reason}, so replication is paused. {here} would lose {losses}"
@@ -384,18 +439,20 @@ class ReplicationSources(Service):
     def _check(self) -> None:
         for name, source in self._sources.items():
             servers = [one for one in self._agreement.wan() if one.datacenter == name]
-            source.follow_servers([one.id for one in servers if one.status is MemberStatus.ALIVE])
-        if self._forget_former_sources() or self._sources:
+            source.follow_servers([one for one in servers if one.status is MemberStatus.ALIVE])
+        if self._forget_former_sources() or self._sources or self._agreement.is_changing():
             self._alarm.set(self._server.clock.seconds() + CHECK_SECONDS)
 
     def _forget_former_sources(self) -> bool:
         """
         Delete their identities, so that a source that is configured again counts as new. This waits until all
-        servers have the same primary, since a leader with the former setting still needs that identity.
+        servers have the same primary, since a leader with the former setting still needs that identity. That of
+        the present primary stays until another is accepted.
 
         @return: whether there were any.
         """
         server, present = self._server, {source.key for source in self._sources.values()}
+        present.update(map(primary_identity_key, (self._agreement.stored(), self._agreement.primary)))
         former = [key for key in server.store.tables.metadata.rows if key.startswith(IDENTITY_KEYS)]
         former = [key for key in former if key not in present]
         if not former:

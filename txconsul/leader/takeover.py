@@ -6,13 +6,15 @@ primary datacenter on which they last agreed. A leader that differs from it neit
 role up. Otherwise one leader would accept writes, and the next would undo them by replication.
 
 A primary datacenter gives up its role only when it has accepted the new primary, since that may cost its data; see
-L{txconsul.leader.replication_sources}. Until then, it is enough to remove the setting.
+L{txconsul.leader.replication_sources}. Until then, it is enough to remove the setting. A secondary, too, stores
+the name of another primary only when it has accepted it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 
+import msgspec
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -23,6 +25,7 @@ from txconsul.connect.root_records import is_of_secondary
 from txconsul.door.server_context import RaftAccess
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
+from txconsul.leader.cluster_identity import ClusterIdentity
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
@@ -31,11 +34,10 @@ from txconsul.records.raft.log import Server
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id
 from txconsul.state.commands import encode_command
-from txconsul.state.origin import stored_origin
+from txconsul.state.descent import PRIMARY_KEY, primary_identity_key, stored_descent
+from txconsul.state.origin import ASSIGNED, stored_origin
 from txconsul.state.store import Store
 
-#: The key in the system metadata. A datacenter that was always the primary does not have it.
-PRIMARY_KEY = "txconsul-primary-datacenter"
 #: Seconds between two checks while the voters differ, and while they agree.
 CHECK_SECONDS, IDLE_CHECK_SECONDS = 1.0, 5.0
 
@@ -113,7 +115,16 @@ class PrimaryAgreement:
 
     async def store_primary(self) -> None:
         """Write this server's primary datacenter to the state."""
-        entry = SystemMetadataEntry(key=PRIMARY_KEY, value=self.primary)
+        await self._write(PRIMARY_KEY, self.primary)
+
+    async def store_promotion(self, id: str) -> None:
+        """Append an ID to the descent. The new list counts from L{store_primary} on."""
+        before = stored_descent(self._store, self.datacenter)
+        identity = ClusterIdentity(descent=(*before, id) if before else (ASSIGNED + id,))
+        await self._write(primary_identity_key(self.datacenter), msgspec.json.encode(identity).decode())
+
+    async def _write(self, key: str, value: str) -> None:
+        entry = SystemMetadataEntry(key=key, value=value)
         request = SystemMetadataRequest(datacenter=self.datacenter, op="upsert", entry=entry)
         await self._consensus.propose(encode_command(Command.SYSTEM_METADATA, request), request)
 
@@ -226,7 +237,7 @@ class Takeover(Service):
         if agreement.is_changing():
             must_store = not problem and not agreement.is_becoming_secondary()
         else:
-            must_store = agreement.primary not in (agreement.datacenter, agreement.stored())
+            must_store = agreement.primary != agreement.datacenter and not agreement.stored()
         if must_store:
             Deferred.fromCoroutine(self._store_primary()).addCallbacks(self._on_stored, self._on_failure)
         else:

@@ -110,7 +110,7 @@ class LeaderDuties(ReportingMultiService):
             wall=self._wall,
             clock=clock,
         )
-        self._takeover = Takeover(agreement, clock, self._prepare_takeover)
+        self._takeover = Takeover(agreement, clock, partial(self._prepare_takeover, agreement))
         for replicator in (*(self._acl_replication or ()), *self._replicators):
             self.sources.add(replicator)
         for replicator, row in zip(self._key_replicators, settings.kv_replication, strict=True):
@@ -195,7 +195,8 @@ class LeaderDuties(ReportingMultiService):
         """The status of each entry of C{kv_replication}."""
         return [replicator.status for replicator in self._key_replicators]
 
-    async def _prepare_takeover(self) -> None:
+    async def _prepare_takeover(self, agreement: PrimaryAgreement) -> None:
+        await agreement.store_promotion(self._environment.new_id())
         if self._settings.access:
             await self._acl_initialization.close_bootstrap()
 

@@ -53,6 +53,7 @@ from txconsul.records.raft.log import Server, Suffrage
 from txconsul.records.raft.status import NO_ORIGIN_YET, RaftConfigurationResponse, RaftServer
 from txconsul.serf.server_members import REDUNDANCY_ZONES
 from txconsul.state.db.watches import Key, table
+from txconsul.state.descent import stored_descent
 from txconsul.state.origin import is_new_state, stored_origin
 from txconsul.state.schema.usage import BILLABLE, MESH
 
@@ -93,6 +94,7 @@ def raft_configuration(
     return RaftConfigurationResponse(
         servers=tuple([to_raft_server(member) for member in consensus.configuration.servers]),
         origin=NO_ORIGIN_YET if is_new_state(server.store) else stored_origin(server.store),
+        descent=stored_descent(server.store, server.status.datacenter),
     )
 
 

@@ -245,6 +245,10 @@ class _ReplicatedACLs(Generic[Item]):
             return isinstance(record, acl.ACLPolicy) and record.id in BUILTIN_POLICIES
         return _is_automatic_token(record)
 
+    def local_index(self) -> int:
+        """Return the index of their table."""
+        return self._server.store.tables.index(f"acl-{self._kind.name}")
+
     def present(self) -> list[Item]:
         """The items of this datacenter."""
         return [*self._kind.local(self._server.store)]

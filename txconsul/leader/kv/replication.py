@@ -144,7 +144,7 @@ class KeyReplicator(Replication):
     async def _count_copies(self) -> int:
         return len(await self._server.slices.run(_copies_without(self._server.store, self._settings, set())))
 
-    async def loss(self) -> ReplicationLoss:
+    async def loss(self, diverged_at: int | None) -> ReplicationLoss:
         try:
             gone, changed = await self._compare()
         except TxconsulError as error:

@@ -76,6 +76,10 @@ class ReplicatedConfigEntries:
         """Return False: users write all entries."""
         return False
 
+    def local_index(self) -> int:
+        """Return the index of their table."""
+        return self._server.store.tables.index("config-entries")
+
     def present(self) -> list[ConfigEntry]:
         """This datacenter's entries of the replicated kinds."""
         return [entry for entry in self._server.store.tables.config_entries.rows.values() if entry.KIND in _KINDS]

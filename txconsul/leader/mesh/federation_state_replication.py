@@ -45,6 +45,10 @@ class FederationStates:
         """Return True: each datacenter writes its own state, and does so again if it is missing."""
         return True
 
+    def local_index(self) -> int:
+        """Return 0: users write none."""
+        return 0
+
     def present(self) -> list[FederationState]:
         """The federation states that are stored in this datacenter."""
         return [*self._server.store.tables.federation_states.rows.values()]

@@ -27,11 +27,13 @@ class RaftConfigurationResponse(Record, frozen=True):
     The servers of the group, and the index of the configuration entry.
 
     @ivar origin: of the data (L{txconsul.state.origin}), or L{NO_ORIGIN_YET}. Consul and 0.5.0 do not send this.
+    @ivar descent: see L{txconsul.state.descent}. Consul and 0.8.0 do not send this.
     """
 
     servers: tuple[RaftServer, ...] = ()
     index: int = 0
     origin: Annotated[str, HIDE_JSON, OMIT_WIRE] = ""
+    descent: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()
 
 
 class ReadIndexRequest(Record, frozen=True):

@@ -1,0 +1,51 @@
+"""
+The descent of the data that datacenters share: the origin of their first primary, and a random ID for each promotion.
+
+A list that extends another belongs to the newer primary. If its first ID has the prefix L{ASSIGNED}, there may have
+been promotions before it, which Consul or an earlier release has not recorded.
+
+The list is part of the stored identity of the present primary, which may be this datacenter. Earlier releases delete
+that entry when they change the primary, so they leave no wrong list behind.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from txconsul.state.origin import ASSIGNED, stored_origin
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: The key of the present primary's name in the system metadata. A datacenter that was always the primary lacks it.
+PRIMARY_KEY = "txconsul-primary-datacenter"
+#: The prefix of the keys of identities.
+IDENTITY_KEYS = "txconsul-source/"
+
+Descent = tuple[str, ...]
+
+
+def primary_identity_key(datacenter: str) -> str:
+    """Return the key of a primary's identity in the system metadata."""
+    return f"{IDENTITY_KEYS}primary/{datacenter}"
+
+
+def stored_descent(store: Store, datacenter: str) -> Descent:
+    """Return the descent of a datacenter's state; empty if it is unknown."""
+    rows, origin = store.tables.metadata.rows, stored_origin(store)
+    primary = rows.get(PRIMARY_KEY)
+    entry = None if primary is None else rows.get(primary_identity_key(primary.value))
+    if entry is not None and (descent := msgspec.json.decode(entry.value).get("descent")):
+        return tuple(descent)
+    if not origin or (primary is not None and primary.value != datacenter):
+        return ()
+    return (origin if primary is None else ASSIGNED + origin,)
+
+
+def extends(other: Descent, own: Descent) -> bool | None:
+    """Return whether the other list comes from promotions after the own one; None if the lists cannot show that."""
+    if not own or not other or (other[0] != own[0] and other[0].startswith(ASSIGNED)):
+        return None
+    return len(other) > len(own) and other[: len(own)] == own
