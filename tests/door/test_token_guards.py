@@ -1,6 +1,7 @@
 """Which state decides about a token, and what follows from its permissions."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred
 
@@ -21,6 +22,7 @@ from txconsul.errors import NoLeader, NotYetWritten
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import ACLPolicyBatchSetRequest
 from txconsul.records.command import Command
+from txconsul.state.db.uuid_keys import digits
 
 
 class AuthorizerTests(EndpointTestCase):
@@ -90,6 +92,20 @@ class StateTests(EndpointTestCase):
             self.assertEqual(primary_tokens_in_use(self.server), None if done else "cache")
         self.server.acl.replicates_tokens = False
         self.assertEqual(primary_tokens_in_use(self.server), "cache")
+
+    def test_initialTokens(self):
+        """Only a bootstrapped state with two tokens and no replication token leaves unknown ones to the primary."""
+        for count, bootstrap, has_tokens, decides in (
+            (2, 1, False, False),
+            (3, 1, False, True),
+            (2, 0, False, True),
+            (2, 1, True, True),
+        ):
+            server = Mock(primary="dc0")
+            server.store.tables.acl.tokens.rows = dict.fromkeys((ANONYMOUS_SECRET, "own", "third")[:count])
+            server.store.tables.acl.policies.rows = {digits(MANAGEMENT): None}
+            server.store.acl_tokens.bootstrap_index, server.acl.has_tokens = bootstrap, has_tokens
+            self.assertEqual([is_in_replica(server, one) for one in ("new", "own", "")], [decides, True, True])
 
     def test_neverPrimary(self):
         """The primary datacenter asks no other, and a server that has not caught up leaves that to its leader."""
