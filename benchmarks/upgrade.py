@@ -1,12 +1,15 @@
 """
-A secured federation is upgraded while clients use it: does it lose a write, respond wrongly, or log an error?
+A secured federation is upgraded: does it cost more meanwhile, lose a write, respond wrongly, or log an error?
 
-    python -m benchmarks.upgrade --old PROGRAM [--secondary-first] [--logs DIRECTORY]
+    python -m benchmarks.upgrade --old PROGRAM [--secondary-first] [--costs-only] [--logs DIRECTORY]
 
 PROGRAM runs the older release, and must ignore PYTHONPATH, which names this checkout. Two datacenters have three
-servers and a client agent each, with TLS, encrypted gossip, ACLs with token replication, and the mesh's CA. They are
-upgraded as docs/operating.md says. Then a server that has written a snapshot goes back to the older release, becomes
-the leader, and is upgraded again. The exit status is 1 if something went wrong.
+servers and a client agent each, with TLS, encrypted gossip, ACLs with token replication, and the mesh's CA.
+
+A first upgrade counts bytes and CPU time after each step, and needs C{ss}. For this one, PROGRAM may be Consul.
+
+A second one follows docs/operating.md, while clients use all agents. Then a server that has written a snapshot goes
+back to the older release, becomes the leader, and is upgraded again. The exit status is 1 if something went wrong.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ import threading
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -44,6 +47,7 @@ from benchmarks.secured import (
     empty_datacenter,
     wait_for,
 )
+from benchmarks.upgrade_costs import Cost, Workload, excessive_costs
 from txconsul import __version__
 
 DATACENTERS = PRIMARY, SECONDARY = "dc1", "dc2"
@@ -74,6 +78,8 @@ _LISTS = (
     "health/state/any?stale",
     "connect/ca/roots?stale",
 )
+#: With so few entries in the log, a server that restarts often needs its leader's snapshot.
+_SHORT_LOG = {"raft_snapshot_threshold": 30, "raft_snapshot_interval": "5s", "raft_trailing_logs": 10}
 _ERROR = re.compile(r"\[ERROR\]|Traceback \(most recent")
 
 
@@ -94,9 +100,10 @@ class Federation:
     @ivar restarts: the agent of each restart, and since when it serves requests again.
     """
 
-    def __init__(self, site: Datacenter) -> None:
+    def __init__(self, site: Datacenter, server_settings: dict[str, Any]) -> None:
         """Start all agents."""
         self.site = site
+        self._server_settings = server_settings
         self.servers: dict[str, list[SecuredAgent]] = {dc: [] for dc in DATACENTERS}
         self.clients: dict[str, SecuredAgent] = {}
         self.restarts: list[tuple[SecuredAgent, float]] = []
@@ -128,8 +135,7 @@ class Federation:
             "connect": {"enabled": True},
         }
         if server:
-            # With so few entries in the log, a server that restarts often needs its leader's snapshot.
-            settings |= {"raft_snapshot_threshold": 30, "raft_snapshot_interval": "5s", "raft_trailing_logs": 10}
+            settings |= self._server_settings
             if dc == PRIMARY:
                 tokens["initial_management"] = self.site.management
             else:
@@ -170,14 +176,22 @@ class Federation:
 
         wait_for(have_caught_up, f"the servers of {dc}")
 
-    def restart(self, dc: str, agent: SecuredAgent, program: str) -> None:
-        """Stop an agent with SIGTERM, and start it with this program."""
+    def restart(self, dc: str, agent: SecuredAgent, program: str, *, is_consul: bool = False) -> None:
+        """Stop an agent with SIGTERM, and start it with this program. Consul leaves, and its files are copied."""
         role = "the leader" if agent is self.leader(dc) else "a follower" if agent in self.servers[dc] else "a client"
         start = time.time()
         self.restarts.append((agent, math.inf))
-        agent.process.terminate()
+        if not is_consul:
+            agent.process.terminate()
+        else:
+            with suppress(RequestFailed):  # it may end before it responds
+                self.call(agent, "PUT", "agent/leave")
         if status := agent.process.wait(DELAY_SECONDS):
             raise RequestFailed(f"{agent.name} has ended with status {status}")
+        if is_consul:
+            source = agent.data_directory.rename(agent.data_directory.with_suffix(".consul"))
+            command = [*program_command(program), "migrate", "copy", str(source), str(agent.data_directory)]
+            subprocess.check_output(command, env=ENVIRONMENT)
         agent.program = program
         agent.start()
         self._wait_until_serving(agent)
@@ -185,19 +199,24 @@ class Federation:
         self._wait_for_voters(dc)
         release = re.findall(r"Starting txconsul (\S+)", agent.log.read_text())[-1]
         print(f"{time.strftime('%X')} {agent.name}, {role} in {dc}, runs {release} after {time.time() - start:.0f} s")
-        time.sleep(STEP_SECONDS)
+
+    def upgrade_order(self, dc: str) -> list[SecuredAgent]:
+        """Return the followers, the leader, and then the client agent."""
+        leader = self.leader(dc)
+        return [*[server for server in self.servers[dc] if server is not leader], leader, self.clients[dc]]
 
     def upgrade(self, dc: str) -> None:
-        """Upgrade the followers, the leader, and then the client agent."""
-        leader = self.leader(dc)
-        for agent in (*[server for server in self.servers[dc] if server is not leader], leader, self.clients[dc]):
+        """Upgrade the agents of a datacenter."""
+        for agent in self.upgrade_order(dc):
             self.restart(dc, agent, "")
+            time.sleep(STEP_SECONDS)
 
     def go_back_and_return(self, old: str) -> None:
         """Let the older release read a new snapshot, and lead. Then upgrade that server again."""
         server = next(server for server in self.servers[PRIMARY] if server is not self.leader(PRIMARY))
         self._wait_for_snapshot(server)
         self.restart(PRIMARY, server, old)
+        time.sleep(STEP_SECONDS)
         self.site.run_command(
             "operator", "raft", "transfer-leader", f"-id={self.peers(PRIMARY)[server.name]['ID']}",
             f"-http-addr=https://{server.host}:{HTTPS_PORT}", f"-ca-file={self.site.ca_file}",
@@ -207,6 +226,7 @@ class Federation:
         time.sleep(2 * STEP_SECONDS)
         self._wait_for_snapshot(server)
         self.restart(PRIMARY, server, "")
+        time.sleep(STEP_SECONDS)
 
     def _wait_for_snapshot(self, server: SecuredAgent) -> None:
         def index() -> int:
@@ -396,27 +416,39 @@ def logged_errors(log: str) -> Iterator[str]:
             yield line
 
 
-def main() -> int:
-    """Run the upgrade, and print what went wrong."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--old", required=True, metavar="PROGRAM", help="the txconsul of the older release")
-    parser.add_argument("--secondary-first", action="store_true", help="upgrade the primary datacenter last")
-    parser.add_argument("--logs", type=Path, help="copy the logs of all agents to this directory")
-    arguments = parser.parse_args()
-    versions = {
-        subprocess.check_output([*program_command(one), "version"], env=ENVIRONMENT) for one in (arguments.old, "")
-    }
-    if len(versions) == 1:
-        parser.error(f"{arguments.old} has the version of this checkout")
-    with empty_datacenter(arguments.old, arguments.logs, FIRST_ADDRESS) as site:
-        federation = Federation(site)
+def check_costs(old: str, order: Sequence[str], logs: Path | None, is_consul: bool) -> list[str]:
+    """Measure the same work after each step of an upgrade, and return the stages that cost too much."""
+    costs: dict[str, dict[str, Cost]] = {}
+    with empty_datacenter(old, logs, FIRST_ADDRESS) as site:
+        federation = Federation(site, {"autopilot": {"server_stabilization_time": "1s"}})
+        workload = Workload(site, federation.clients, _TOKENS["application"])
+
+        def measure(stage: str) -> None:
+            for kind, cost in workload.measure().items():
+                costs.setdefault(kind, {})[stage] = cost
+                print(f"{stage}: {cost.bytes:,.0f} bytes and {cost.cpu_ms:.1f} ms of CPU time for each {kind} change")
+
+        measure("before the upgrade")
+        # The second client agent comes before its servers, so that old servers pass requests between new agents.
+        steps = [(dc, agent) for dc in order for agent in federation.upgrade_order(dc)]
+        steps.insert(len(steps) // 2, steps.pop())
+        for dc, agent in steps:
+            federation.restart(dc, agent, "", is_consul=is_consul)
+            measure(f"after {agent.name}")
+    return [f"{kind} changes {text}" for kind, stages in costs.items() for text in excessive_costs(stages)]
+
+
+def check_responses(old: str, order: Sequence[str], logs: Path | None) -> list[str]:
+    """Upgrade while clients use all agents, and return what went wrong."""
+    with empty_datacenter(old, logs, FIRST_ADDRESS) as site:
+        federation = Federation(site, _SHORT_LOG)
         clients = Clients(federation)
         log_starts = {agent: len(agent.log.read_text()) for agent in site.agents}
         with clients.running():
             time.sleep(STEP_SECONDS)
-            for dc in reversed(DATACENTERS) if arguments.secondary_first else DATACENTERS:
+            for dc in order:
                 federation.upgrade(dc)
-            federation.go_back_and_return(arguments.old)
+            federation.go_back_and_return(old)
         problems = clients.problems
         for dc, names in clients.acknowledged.items():
             problems += compare_servers(federation, dc, names)
@@ -424,6 +456,27 @@ def main() -> int:
             problems += [f"{agent.name}: {line}" for line in logged_errors(agent.log.read_text()[start:])]
     print("\nrequests:", ", ".join(f"{count} {name}" for name, count in Counter(clients.outcomes).most_common()))
     print("acknowledged writes:", ", ".join(f"{len(names)} in {dc}" for dc, names in clients.acknowledged.items()))
+    return problems
+
+
+def main() -> int:
+    """Run the upgrade, and print what went wrong."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--old", required=True, metavar="PROGRAM", help="the txconsul of the older release, or Consul")
+    parser.add_argument("--costs-only", action="store_true", help="leave out the second upgrade")
+    parser.add_argument("--secondary-first", action="store_true", help="upgrade the primary datacenter last")
+    parser.add_argument("--logs", type=Path, help="copy the logs of all agents to this directory")
+    arguments = parser.parse_args()
+    versions = [
+        subprocess.check_output([*program_command(one), "version"], env=ENVIRONMENT) for one in (arguments.old, "")
+    ]
+    if versions[0] == versions[1]:
+        parser.error(f"{arguments.old} has the version of this checkout")
+    order = DATACENTERS[::-1] if arguments.secondary_first else DATACENTERS
+    is_consul = b"txconsul" not in versions[0]
+    problems = check_costs(arguments.old, order, arguments.logs and arguments.logs / "costs", is_consul)
+    if not (arguments.costs_only or is_consul):
+        problems += check_responses(arguments.old, order, arguments.logs)
     print(*problems, f"{len(problems)} problems", sep="\n")
     return 1 if problems else 0
 
