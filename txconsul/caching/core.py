@@ -213,7 +213,7 @@ class Cache:
         """Replace the running fetch by one that does not wait, because the response may have changed at its index."""
         if self._entries.get(entry.key) is entry:
             self._cancel_fetch(entry)
-            entry.is_current, entry.is_settling = False, True
+            entry.is_current, entry.is_settling, entry.held_until = False, True, 0.0
             self._schedule_fetch(entry, now, now)
 
     def retry_now(self, now: float) -> None:
@@ -268,6 +268,11 @@ class Cache:
         self._set_size(entry, size)
         if self._keeps(entry) and (kind.refreshes or entry.waiters):
             self._schedule_fetch(entry, now + min(backoff(entry.failures, self._rng), kind.pause_seconds_max), now)
+
+    def on_same_value(self, entry: CacheEntry, number: int, index: int) -> None:
+        """Delay the next fetch if an unrelated change has ended this one. Call it before L{on_fetched}."""
+        if entry.fetch == number and entry.is_current and index > entry.index:
+            entry.held_until = entry.started_at + entry.kind.poll_seconds * (1 + self._rng.random())
 
     def on_stored(self, entry: CacheEntry, stored: CachedResponse | None, size: int, now: float) -> None:
         """

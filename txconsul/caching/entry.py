@@ -44,6 +44,7 @@ class CachedType(Struct, frozen=True):
     @ivar by_token: whether responses depend on the token.
     @ivar retention_seconds: the retention after the last use.
     @ivar pause_seconds_max: the longest pause after failures, if a change must arrive within a known time.
+    @ivar poll_seconds: while responses have nothing new but their index, fetches are once to twice as far apart.
     """
 
     name: str
@@ -52,6 +53,7 @@ class CachedType(Struct, frozen=True):
     by_token: bool = True
     retention_seconds: float = RETENTION_SECONDS
     pause_seconds_max: float = math.inf
+    poll_seconds: float = 0.0
 
 
 class CacheOptions(Struct, frozen=True):
@@ -122,6 +124,7 @@ class CacheEntry:
     @ivar fetch: the number of the running fetch, or 0.
     @ivar fetch_at: when the next fetch is due; None if there is none, or one is running.
     @ivar started_at: when the last fetch started.
+    @ivar held_until: no fetch starts before this time.
     @ivar lost_at: when the background fetch started to fail.
     @ivar failures: consecutive ones.
     @ivar watchers: notified once when the response changes.
@@ -137,6 +140,7 @@ class CacheEntry:
         "fetch",
         "fetch_at",
         "fetched_at",
+        "held_until",
         "index",
         "is_current",
         "is_for_proxy",
@@ -172,6 +176,7 @@ class CacheEntry:
         self.fetch_at: float | None = None
         self.fetched_at = now
         self.started_at = now
+        self.held_until = 0.0
         self.lost_at: float | None = None
         self.failures = 0
         self.used_at = now
@@ -206,7 +211,7 @@ class CacheEntry:
     def ready_at(self, limits: FetchLimits, now: float) -> float:
         """When the rate limit allows a fetch."""
         self._refill_tokens(limits, now)
-        return now if self._tokens >= 1.0 else now + (1.0 - self._tokens) / limits.rate
+        return max(self.held_until, now if self._tokens >= 1.0 else now + (1.0 - self._tokens) / limits.rate)
 
     def take_token(self, limits: FetchLimits, now: float) -> None:
         """Count the start of a fetch against the entry's rate limit."""

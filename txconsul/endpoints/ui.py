@@ -292,7 +292,11 @@ def _dump_keys(request: ServiceDumpBody) -> tuple[Key, ...]:
     return (instances_of_kind(request.service_kind),) if _is_for_mesh_gateways(request) else _CATALOG_AND_ENTRY_KEYS
 
 
-@read("Internal.ServiceDump", ServiceDumpBody, _dump_keys, of_peer=True, cached_as=CachedType("service-dump"))
+#: Up to release 0.7.0, each change of the catalog ends the query of proxies, and the server reads all instances for it.
+_CACHED_DUMP = CachedType("service-dump", poll_seconds=10.0)
+
+
+@read("Internal.ServiceDump", ServiceDumpBody, _dump_keys, of_peer=True, cached_as=_CACHED_DUMP)
 def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows[InstanceDump]:
     """The instances of all services, or of those of one kind, and the services behind gateways."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)

@@ -236,11 +236,11 @@ class _UIServices(RecordReply):
 
 
 class _ServiceDump(RecordReply):
-    """Leaves the time of the last contact out of the value, where the agent cache would take it for a change."""
+    """Leaves the index and the last contact out of the value, where the agent cache would take them for a change."""
 
     def _with_metadata(self, value: InstanceDump) -> ReadResponse[InstanceDump]:
         response: ReadResponse[InstanceDump] = super()._with_metadata(value)
-        return replace(response, value=replace(value, last_contact=0))
+        return replace(response, value=replace(value, index=0, last_contact=0))
 
 
 SERVICE_DUMP = _ServiceDump(InstanceDump)

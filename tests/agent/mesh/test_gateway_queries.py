@@ -12,6 +12,7 @@ from tests.agent.cluster.envoys import SECRET
 from txconsul.agent.mesh.gateway_queries import POLL_SECONDS
 from txconsul.agent.mesh.queries import SharedWatch
 from txconsul.agent.mesh.xds_stream import PENDING_SECONDS
+from txconsul.endpoints import ui
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
 
@@ -159,6 +160,47 @@ class SourceTests(GatewaysTestCase):
         self.put(self.far, "catalog/register", {"Node": "n", "Address": NEW, "Service": {"Service": "db"}})
         self.cluster.advance(POLL_SECONDS)
         self.assertEqual(woken, [])
+
+
+@slow
+class BusyCatalogTests(GatewaysTestCase):
+    """Another service of dc3 changes often, and the primary is away."""
+
+    def change_often(self, is_old: bool) -> SimulatedEnvoy:
+        """Make 20 changes in two seconds. @param is_old: each wakes the query for gateways, as in release 0.7.0."""
+        if is_old:
+            self.patch(ui, "_is_for_mesh_gateways", lambda request: False)
+        self.add(OLD)
+        envoy = self.connect()
+        self.primary.kill()
+        self.scans: list[None] = []
+        scan = ui._candidate_instances
+        self.patch(ui, "_candidate_instances", lambda *arguments: (self.scans.append(None), scan(*arguments))[1])
+        for port in range(1, 21):
+            body = {"Node": OLD, "Address": OLD, "Service": {"Service": "db", "Port": port}}
+            self.far.ask("PUT", "/v1/catalog/register", body)
+            self.cluster.advance(0.1)
+        return envoy
+
+    def test_fewReads(self) -> None:
+        """An old server does not read its catalog for each change."""
+        self.change_often(is_old=True)
+        self.assertIn(len(self.scans), (1, 2, 3))
+
+    def test_replacedAtOldServer(self) -> None:
+        """A replaced gateway still becomes known within 20 seconds."""
+        envoy = self.change_often(is_old=True)
+        self.add(NEW)
+        self.remove(OLD)
+        self.cluster.advance(14)
+        self.assertEqual(envoy.instances, {NEW})
+
+    def test_noDelay(self) -> None:
+        """With a present server, neither these changes nor one of the gateways delays the next."""
+        envoy = self.change_often(is_old=False)
+        self.add(NEW)
+        self.remove(OLD)
+        self.assertEqual(envoy.instances, {NEW})
 
 
 @slow

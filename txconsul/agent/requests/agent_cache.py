@@ -475,6 +475,8 @@ class AgentCache:
         # Changed permissions and a restore may leave the index as it is.
         before = entry.value
         is_changed = isinstance(before, ReadResponse) and _is_amended(before, response)
+        if entry.kind.poll_seconds and isinstance(before, ReadResponse) and before.value == response.value:
+            self._core.on_same_value(entry, fetch.number, response.index)
         self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
         self._driver.drain()
 
