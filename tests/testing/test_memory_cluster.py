@@ -13,8 +13,32 @@ from twisted.trial.unittest import SynchronousTestCase
 import txconsul.testing
 from tests import slow
 from tests.counting import at_most_lines
+from txconsul.client import Client
 from txconsul.configuration import ConfigurationError
-from txconsul.testing import Conditions, MemoryCluster, Response
+from txconsul.testing import Conditions, MemoryCluster, ProcessCluster, Response
+
+
+class ProgramTests(SynchronousTestCase):
+    """What a user's program finds after the start."""
+
+    def test_datacentersHaveJoined(self):
+        with MemoryCluster(datacenters=("dc1", "dc2"), conditions=Conditions(delay=0.2)) as cluster:
+            self.assertEqual([len(server.agent.pools.wan.node.members) for server in cluster.servers], [2, 2])
+
+    def test_nameWithDatacenter(self):
+        cluster = MemoryCluster()
+        self.assertIs(cluster["dc1-server1"], cluster["server1"])
+
+    def test_nameWithoutDatacenter(self):
+        cluster = ProcessCluster()
+        agent = cluster.agents["dc1-server1"] = object()
+        self.assertIs(cluster["server1"], agent)
+
+    @slow
+    def test_clientOfSecuredAgent(self):
+        with MemoryCluster(secure=True) as cluster:
+            client = Client("127.0.0.1:8500", network=cluster["server1"].host_network, token=cluster.management_token)
+            self.assertTrue(cluster.result(client.kv.put("colour", "blue")))
 
 
 class ContextManagerTests(SynchronousTestCase):

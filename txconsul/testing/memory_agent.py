@@ -271,6 +271,11 @@ class MemoryAgent:
 
     # ---- requests ----
 
+    @property
+    def host_network(self) -> MemoryNetwork:
+        """A network for another program on this agent's host. A secured agent serves plain HTTP only at 127.0.0.1."""
+        return MemoryNetwork(self._cluster.wire, self.name, [self.address], self._cluster.clock, lambda: False)
+
     def request(
         self,
         method: str,
@@ -283,8 +288,7 @@ class MemoryAgent:
         L{request<txconsul.net.http.client.request>}.
         """
         if self.is_secured:
-            program = MemoryNetwork(self._cluster.wire, self.name, [self.address], self._cluster.clock, lambda: False)
-            return request(program, "tcp:127.0.0.1:8500", method, target, body, headers)
+            return request(self.host_network, "tcp:127.0.0.1:8500", method, target, body, headers)
         return request(self._cluster.client, f"tcp:{self.address}:8500", method, target, body, headers)
 
     def ask(

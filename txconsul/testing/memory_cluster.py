@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from random import Random
 from typing import TypeVar
 from uuid import UUID
@@ -118,8 +119,11 @@ class MemoryCluster:
         return agent
 
     def __getitem__(self, name: str) -> MemoryAgent:
-        """Return an agent by its name."""
-        return self.agents[name]
+        """Return an agent by its name. In the first datacenter, C{dc1-server1} means C{server1}."""
+        return self.agents[self._host_name(name)]
+
+    def _host_name(self, name: str) -> str:
+        return name if name in self.agents else name.removeprefix(f"{self._datacenters[0]}-")
 
     @property
     def servers(self) -> list[MemoryAgent]:
@@ -163,16 +167,22 @@ class MemoryCluster:
 
     def start(self) -> MemoryCluster:
         """
-        Start all agents, and advance the time until every datacenter has a leader that all agents have found.
+        Start all agents, and advance the time until every datacenter has a leader. New datacenters then get up to
+        L{START_SECONDS} to join. It is no error if they do not, since a test may keep them apart.
 
-        @raise TimeoutError: this takes too long.
+        @raise TimeoutError: a datacenter has no leader in time.
         """
+        new = [
+            one for one in self.servers if not one.runs and (self._secure or one.configuration.get("retry_join_wan"))
+        ]
         if self._secure:
             secured_cluster.start_agents(self)
         for agent in self.agents.values():
             if not agent.is_up:
                 agent.start()
         self.until(self._has_leaders, START_SECONDS)
+        with suppress(TimeoutError):
+            self.until(lambda: _know_each_other(new), START_SECONDS)
         return self
 
     def _has_leaders(self) -> bool:
@@ -260,8 +270,19 @@ class MemoryCluster:
 
     def part(self, *groups: Iterable[str]) -> None:
         """Partition the network between these groups of agents. The test's own requests still reach all of them."""
-        self.wire.part(*groups)
+        self.wire.part(*[list(map(self._host_name, group)) for group in groups])
 
     def mend(self) -> None:
         """Remove all partitions."""
         self.wire.mend()
+
+
+def _know_each_other(servers: Sequence[MemoryAgent]) -> bool:
+    """Return whether each of these servers has the datacenters of all others in its WAN pool."""
+    datacenters = {server.configuration["datacenter"] for server in servers}
+    pools = [server.agent.pools.wan for server in servers if server.agent is not None]
+    return len(datacenters) < 2 or all(
+        pool.node is not None and datacenters <= {member.tags.get("dc") for member in pool.node.members}
+        for pool in pools
+        if pool is not None
+    )

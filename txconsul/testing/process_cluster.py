@@ -190,7 +190,8 @@ class ProcessCluster:
         self.stop()
 
     def __getitem__(self, name: str) -> ProcessAgent:
-        return self.agents[name]
+        """Return an agent by its name. In the first datacenter, C{server1} is short for C{dc1-server1}."""
+        return self.agents.get(f"dc1-{name}") or self.agents[name]
 
     @property
     def management_token(self) -> str:
