@@ -411,6 +411,17 @@ def invalid_as(prefix: str) -> Iterator[None]:
         raise kind(f"{prefix}: {error}") from None
 
 
+def error_text(reason: BaseException) -> str:
+    """
+    Return the text of an error or a C{Failure}, or else the name of its type.
+
+    >>> error_text(TimeoutError())
+    'TimeoutError'
+    """
+    error = reason.value if hasattr(reason, "tb") else reason  # type: ignore[attr-defined]
+    return str(error) or type(error).__name__
+
+
 def drop_frames(reason: BaseException) -> None:
     """
     Remove the traceback of an error or a C{Failure} that has been handled, and those of its causes.

@@ -27,7 +27,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
-from txconsul.errors import TxconsulError, drop_frames
+from txconsul.errors import TxconsulError, drop_frames, error_text
 from txconsul.metrics.jobs import Job
 
 #: The pauses after consecutive early responses without a change. A server that stops ends each query at once.
@@ -159,7 +159,7 @@ def follow(
             if error is not raised:
                 _log.failure("A blocking query has failed unexpectedly, and is repeated")
             if warn is not None:
-                warn(error=str(error))
+                warn(error=error_text(error))
         if job is not None:
             job.failed(error)
         if failed is not None:

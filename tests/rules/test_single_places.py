@@ -62,7 +62,19 @@ def has_query_loop(source):
     return any(re.search(sends, ast.unparse(node)) for node in ast.walk(ast.parse(source)) if type(node) is ast.While)
 
 
+def logs_bare_error(source):
+    """Whether a line of the log gets an error's text, which may be empty."""
+    bare = re.compile(r"getErrorMessage\(|=str\((error|\w+\.value)\)")
+    calls = [node for node in ast.walk(ast.parse(source)) if type(node) is ast.Call] if bare.search(source) else []
+    levels = ("debug", "info", "warn", "error", "critical", "emit")
+    return any(bare.search(ast.unparse(call)) for call in calls if getattr(call.func, "attr", "") in levels)
+
+
 class SinglePlaceTests(SynchronousTestCase):
+    def test_errorText(self):
+        """A logged error has a text, or else its type."""
+        self.assertEqual(matching(logs_bare_error), set(), "pass the error itself, or use txconsul.errors.error_text")
+
     def test_backoff(self):
         """Only L{txconsul.backoff} computes a growing pause."""
         self.assertEqual(matching(has_growing_pause) - {"backoff"}, set(), HINT)

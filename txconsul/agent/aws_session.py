@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
-from txconsul.errors import mask_secrets
+from txconsul.errors import error_text, mask_secrets
 from txconsul.language.credentials import hide_credentials
 from txconsul.language.text_file_decoding import decode_text
 from txconsul.system.authorities import system_authorities
@@ -78,7 +78,7 @@ class AwsSession:
         """Return the text of an error of the library, without credentials."""
         from botocore.exceptions import CredentialRetrievalError
 
-        text = hide_credentials(str(error) or type(error).__name__, [*self._credentials, self._sent_token])
+        text = hide_credentials(error_text(error), [*self._credentials, self._sent_token])
         has_output_of_program = isinstance(error, CredentialRetrievalError)
         return mask_secrets(text) if has_output_of_program else text
 

@@ -12,6 +12,7 @@ from twisted.internet.interfaces import IProtocolFactory, IStreamServerEndpoint
 from twisted.python.failure import Failure
 
 from txconsul.client.registration import Registration
+from txconsul.errors import error_text
 
 _log = logging.getLogger(__name__)
 
@@ -91,4 +92,4 @@ class RegisteredServer(Service):
 
     def _log_failure_to_serve(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
-            _log.error("%s is not served: %s", self._endpoint, reason.getErrorMessage())
+            _log.error("%s is not served: %s", self._endpoint, error_text(reason))

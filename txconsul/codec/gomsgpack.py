@@ -19,7 +19,7 @@ from typing import Any, Generic, NoReturn, TypeVar
 
 import msgpack
 
-from txconsul.errors import Corrupt
+from txconsul.errors import Corrupt, error_text
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 
@@ -91,7 +91,7 @@ def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[object, ob
     except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
         if type(error) is TypeError and make_map is None:
             return unpack(data, _dict_by_name)
-        raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+        raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
 
 
 def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[object, object]] | None = None) -> tuple[object, bytes]:
@@ -111,7 +111,7 @@ def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[object, object]] 
     except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
         if type(error) is TypeError and make_map is None:
             return unpack_first(data, _dict_by_name)
-        raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+        raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
     return value, data[unpacker.tell() :]
 
 
@@ -153,7 +153,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
                 raise BadMessage("the stream ends within a message") from None
             return
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-            raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+            raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
         yield value
 
 

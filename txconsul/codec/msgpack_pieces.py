@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from txconsul.codec.gomsgpack import BadMessage, decoder, encode, encoder, from_wire, pack, to_wire, unpack
 from txconsul.codec.json_pieces import PIECE_BYTES, Members, groups, weigh
+from txconsul.errors import error_text
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind, Shape, fields_of
 from txconsul.steps import Steps
@@ -236,7 +237,7 @@ class StepReader:
         except msgpack.OutOfData:
             pass
         except (ValueError, msgpack.UnpackException) as error:
-            raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+            raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
         self._at += length
         return count, self._data[self._at - length : self._at]
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import msgpack
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
+from txconsul.errors import error_text
 
 #: The initial buffer of a scanner; it grows with the data.
 _READ_BYTES = 4096
@@ -103,7 +104,7 @@ class MessageScanner:
                 raise BadMessage(f"a message of more than {self.bytes_max} bytes") from None
             return None
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-            raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+            raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
         start, end = self._begin, scanner.tell() - self._base
         if end - start > self.bytes_max:
             raise BadMessage(f"a message of more than {self.bytes_max} bytes")

@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 from twisted.python.usage import Options as UsageOptions
 from twisted.python.usage import UsageError
 
-from txconsul.errors import not_on_windows
+from txconsul.errors import error_text, not_on_windows
 
 if sys.platform == "win32":  # before the imports that would fail there
     raise SystemExit(not_on_windows("twist txconsul-gossip"))
@@ -186,7 +186,7 @@ class PoolService(Service):
         return self._join()
 
     def _on_open_failed(self, failure: Failure) -> None:
-        _log.error("gossip cannot start: {error}", error=printable(failure.getErrorMessage()))
+        _log.error("gossip cannot start: {error}", error=printable(error_text(failure)))
         self._status().fail(failure.getErrorMessage())
 
     @inlineCallbacks

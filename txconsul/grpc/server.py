@@ -31,6 +31,7 @@ from txconsul.errors import (
     TxconsulError,
     Unavailable,
     UnknownMethod,
+    error_text,
 )
 from txconsul.grpc.framing import PREFIX_BYTES, Conversation, Incoming, frame_message
 from txconsul.grpc.metrics import GRPCMetrics
@@ -354,7 +355,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
 
     def on_violation(self, error: PeerMisbehaved) -> None:
         self._server.warnings.warn(
-            (self.host, "gRPC"), "gRPC with {peer}: {what}", peer=format_address(self._peer), what=str(error)
+            (self.host, "gRPC"), "gRPC with {peer}: {what}", peer=format_address(self._peer), what=error_text(error)
         )
 
     def on_going_away(self, code: int, last_number: int) -> None:

@@ -19,7 +19,7 @@ from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import PeerMisbehaved
+from txconsul.errors import PeerMisbehaved, error_text
 from txconsul.http.deadlines import Deadlines
 from txconsul.http.http2_headers import MalformedRequest, request_head
 from txconsul.http.http2_memory import LARGE_BYTES, ConnectionMemory
@@ -293,7 +293,10 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
             self.on_idle_frame()
         except MalformedRequest as error:
             self._server.log.warn(
-                self.host, "Malformed request: client={client} error={error}", client=self._client, error=str(error)
+                self.host,
+                "Malformed request: client={client} error={error}",
+                client=self._client,
+                error=error_text(error),
             )
             self.fail_stream(stream, ErrorCode.PROTOCOL_ERROR)
         else:
@@ -348,7 +351,10 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
 
     def on_violation(self, error: PeerMisbehaved) -> None:
         self._server.log.warn(
-            self.host, "Closed a connection: client={client} error={error}", client=self._client, error=str(error)
+            self.host,
+            "Closed a connection: client={client} error={error}",
+            client=self._client,
+            error=error_text(error),
         )
 
     def on_idle_frame(self) -> None:

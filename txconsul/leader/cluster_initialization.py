@@ -19,6 +19,7 @@ from txconsul.door.method_registry import Method, call_method
 from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
 from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
 from txconsul.endpoints.operator.feature_gates import gate_state, gate_write, log_lack_of_effect, stored_gates
+from txconsul.errors import error_text
 from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
@@ -104,8 +105,8 @@ class FirstWrites(Service, Generic[Request]):
         if not write.problem:
             return
         self._has_failed = True
-        self._job.failed(f"{write.problem}: {reason.getErrorMessage()}", lasting=True)
-        _log.emit(write.level, "{problem}: {error}", problem=write.problem, error=reason.getErrorMessage())
+        self._job.failed(f"{write.problem}: {error_text(reason)}", lasting=True)
+        _log.emit(write.level, "{problem}: {error}", problem=write.problem, error=error_text(reason))
 
 
 def origin(store: Store, datacenter: str, new_id: Callable[[], str]) -> Iterator[FirstWrite[SystemMetadataRequest]]:

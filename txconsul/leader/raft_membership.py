@@ -20,7 +20,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from txconsul.consensus import Consensus
-from txconsul.errors import Unavailable
+from txconsul.errors import Unavailable, error_text
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.gossip_quorum import GossipQuorum
 from txconsul.leader.guards import Admission
@@ -120,7 +120,7 @@ class RaftMembership(Service):
 
     def _track(self, changing: Deferred[None]) -> None:
         done = self._job.track(changing)
-        done.addErrback(lambda reason: self._log.warn("autopilot: {error}", error=reason.getErrorMessage()))
+        done.addErrback(lambda reason: self._log.warn("autopilot: {error}", error=error_text(reason)))
 
     def dead_server_removals(self) -> list[ServerChange]:
         """The changes that remove dead servers now."""

@@ -9,7 +9,7 @@ from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
 from txconsul.door.server_context import ServerContext
-from txconsul.errors import InvalidRequest, Unavailable
+from txconsul.errors import InvalidRequest, Unavailable, error_text
 from txconsul.leader.repairs import DELETE_OLD_INTENTIONS, RepairCommand, Repairs, repairs, tokens_with_lost_rules
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
@@ -62,8 +62,8 @@ class RepairDuty(StateWatcher):
             self._failures += 1
             # The first attempt often comes before the primary datacenter is known.
             if self._failures > 1:
-                self._log.warn("Cannot repair data of an older Consul yet: {error}", error=reason.getErrorMessage())
-            self._job.failed(reason.getErrorMessage().partition(":")[0])  # the rest may name services
+                self._log.warn("Cannot repair data of an older Consul yet: {error}", error=error_text(reason))
+            self._job.failed(error_text(reason).partition(":")[0])  # the rest may name services
             self._check_in(RETRY.pause(self._failures))
 
     async def _repair_all(self, tables: Tables) -> None:

@@ -14,6 +14,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
+from txconsul.errors import error_text
 from txconsul.state.db.watches import Key, Wait
 
 if TYPE_CHECKING:
@@ -69,7 +70,7 @@ class StateWatcher(Service, ABC):
         @param problem: the start of the log line.
         """
         if self.running:
-            self._log.warn("{problem}: {error}", problem=problem, error=reason.getErrorMessage())
+            self._log.warn("{problem}: {error}", problem=problem, error=error_text(reason))
         self._check_in(RETRY_SECONDS)
 
     def _on_change(self) -> None:

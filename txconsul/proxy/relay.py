@@ -10,7 +10,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, error_text
 from txconsul.metrics.instruments import Counter
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.throttled_log import ThrottledLog
@@ -111,7 +111,7 @@ class AcceptedRelay(RelayProtocol):
         if reason.check(CancelledError):
             return
         if reason.check(TxconsulError):
-            self._log.error(None, "{name}: {error}", name=self._name, error=reason.getErrorMessage())
+            self._log.error(None, "{name}: {error}", name=self._name, error=error_text(reason))
         else:
             self._log.failure("{name}: error in a connection", reason, name=self._name)
         self.transport.abortConnection()

@@ -28,6 +28,7 @@ from txconsul.codec.config_entry import (
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader, list_header, map_header
 from txconsul.door.read_responses import ReadResponse
+from txconsul.errors import error_text
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.config_entry.base import ConfigEntry
@@ -101,7 +102,7 @@ def _values(body: bytes) -> Iterator[bytes]:
         try:
             unpacker.skip()
         except (ValueError, msgpack.UnpackException) as error:
-            raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+            raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
         yield content[start : (start := unpacker.tell())]
 
 

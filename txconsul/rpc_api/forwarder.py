@@ -26,6 +26,7 @@ from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import snapshot, status
 from txconsul.endpoints.operator.cluster import transfer_leader
+from txconsul.errors import error_text
 from txconsul.language.duration import SECOND
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -460,7 +461,7 @@ class Forwarder:
                 server.name,
                 "A call has failed, so the next ones go to another server: server={server.name} error={error}",
                 server=server,
-                error=str(error),
+                error=error_text(error),
             )
 
     def _avoid(self, server: RoutableServer, destination: CallDestination, error: Exception) -> None:
@@ -474,7 +475,7 @@ class Forwarder:
                 server=server,
                 other=other,
                 destination=destination.datacenter or destination.method,
-                error=str(error),
+                error=error_text(error),
             )
 
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import msgpack
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, unpack, unpack_first
+from txconsul.errors import error_text
 from txconsul.rpc_api.bodies import TYPED_MARK, RequestForm
 from txconsul.rpc_api.config_entry_bodies import CHANGE
 from txconsul.steps import Steps
@@ -135,7 +136,7 @@ def find_token(form: RequestForm, body: bytes) -> Steps[str]:
             if name == _TOKEN_FIELD:
                 return _token(value)
     except _MALFORMED as error:
-        raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+        raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
     return ""
 
 

@@ -12,6 +12,7 @@ from typing import BinaryIO, NamedTuple
 import msgpack
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
+from txconsul.errors import error_text
 from txconsul.steps import Steps
 
 #: Records that are read or written in one step.
@@ -58,7 +59,7 @@ def find_records(source: BinaryIO, types: Collection[int]) -> Iterator[FoundReco
             if not skipped % _STEP_RECORDS:
                 yield None
     except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-        raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+        raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
 
 
 def copy_edited(

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from txconsul.codec import gomsgpack
+from txconsul.errors import error_text
 from txconsul.steps import Steps
 from txconsul.swim import lzw
 from txconsul.swim.keyring import NotDecrypted
@@ -236,7 +237,7 @@ class _PlainReader:
         except msgpack.OutOfData:
             return None
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-            raise BadGossip(f"malformed msgpack: {error or type(error).__name__}") from None
+            raise BadGossip(f"malformed msgpack: {error_text(error)}") from None
 
     def _read(self) -> Steps[StreamMessage | None]:
         kind, unpack = self._kind, self._unpacker.unpack

@@ -11,6 +11,11 @@ from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent
 
 
+class ErrorTextTests(LoggingTestCase):
+    def test_empty(self):
+        self.assertIn("error=TimeoutError", text_message({"log_format": "error={error}", "error": TimeoutError()}))
+
+
 class MemberTests(LoggingTestCase):
     @slow
     def test_changes(self):

@@ -34,7 +34,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN
-from txconsul.errors import ServerUnreachable, TxconsulError
+from txconsul.errors import ServerUnreachable, TxconsulError, error_text
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -144,7 +144,7 @@ async def request_until_issued(
                     "{feature}: cannot get a certificate from a server address={address}: {error}",
                     feature=request.feature,
                     address=address,
-                    error=str(error),
+                    error=error_text(error),
                 )
             else:
                 _log.info(

@@ -17,6 +17,7 @@ from zope.interface import implementer
 
 from txconsul.agent.joining.kubeconfig import ClusterAccess, find_access
 from txconsul.agent.joining.provider_plugins import in_thread
+from txconsul.errors import error_text
 from txconsul.interfaces import IAddressProvider, INetwork
 from txconsul.language.credentials import hide_credentials
 from txconsul.language.go.strconv import parse_bool
@@ -67,7 +68,7 @@ def _list_pods(settings: Mapping[str, str]) -> list[dict[str, object]]:
             pods: list[dict[str, object]] = json.loads(_request_pods(connection, settings)).get("items") or []
             return pods
     except Exception as error:  # any error of the library may quote a credential
-        reason = _reason(error) if isinstance(error, client.ApiException) else str(error) or type(error).__name__
+        reason = _reason(error) if isinstance(error, client.ApiException) else error_text(error)
         sent = [header.partition(" ")[2] for header in configuration.api_key.values()]
         raise ValueError(f"error listing pods: {hide_credentials(reason, access.credentials() + sent)}") from None
 

@@ -47,7 +47,7 @@ from txconsul.backoff import Backoff, spread_seconds
 from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
-from txconsul.errors import Conflict, PermissionDenied, RequestRefused, TooManyRequests
+from txconsul.errors import Conflict, PermissionDenied, RequestRefused, TooManyRequests, error_text
 from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
@@ -277,7 +277,7 @@ class AntiEntropy(Service):
     def _schedule_retry(self, reason: Failure) -> None:
         if reason.check(CancelledError) and not self.running:
             return
-        self._job.failed(reason.getErrorMessage())
+        self._job.failed(error_text(reason))
         self._failures += 1
         wait = RETRY.pause(self._failures, self._rng)
         self._unreachable = not reason.check(RequestRefused)
@@ -285,9 +285,7 @@ class AntiEntropy(Service):
         self._full_sync_at = self._clock.seconds() + wait
         if self._unreachable:
             self.on_unreachable()
-        self._log.warn(
-            "Cannot update the catalog, retry in {wait:.1f} s: {error}", wait=wait, error=reason.getErrorMessage()
-        )
+        self._log.warn("Cannot update the catalog, retry in {wait:.1f} s: {error}", wait=wait, error=error_text(reason))
 
     async def _sync(self, is_full: bool) -> None:
         if is_full:

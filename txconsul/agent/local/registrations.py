@@ -30,7 +30,7 @@ from txconsul.configuration.definitions.conversion import to_configuration
 from txconsul.configuration.definitions.plan import plan_registration
 from txconsul.door.agent_context import Stored
 from txconsul.driver import TimeSlicer
-from txconsul.errors import BadRequest, InvalidRequest, NotFound
+from txconsul.errors import BadRequest, InvalidRequest, NotFound, error_text
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
 from txconsul.metrics.jobs import NoJob
@@ -251,7 +251,7 @@ class Registrations(PeriodicService):
                 "Maintenance mode is {mode}, but this was not stored: check={id}: {error}",
                 mode="enabled" if enable else "disabled",
                 id=maintenance_id(service_id),
-                error=failure.getErrorMessage(),
+                error=error_text(failure),
             )
 
         stored = self._change_maintenance(service_id, enable, reason, token)

@@ -23,9 +23,11 @@ from twisted.logger import (
     formatEvent,
     globalLogBeginner,
 )
+from twisted.python.reflect import safe_str
 from zope.interface import implementer
 
 from txconsul.agent.logs.thread import LogThread, Out
+from txconsul.errors import error_text
 
 if TYPE_CHECKING:
     from txconsul.agent.logs.watch import LogDestination
@@ -70,10 +72,11 @@ def _format_time(event: LogEvent) -> str:
 
 
 def _format_message(event: LogEvent) -> str:
-    text = formatEvent(event)
+    empty = {key: error_text(one) for key, one in event.items() if isinstance(one, Exception) and not safe_str(one)}
+    text = formatEvent(event | empty if empty else event)
     failure = event.get("log_failure")
     # An error that was raised deliberately needs no traceback.
-    return f"{text}: {failure.getErrorMessage()}" if failure and isinstance(failure.value, TxconsulError) else text
+    return f"{text}: {error_text(failure)}" if failure and isinstance(failure.value, TxconsulError) else text
 
 
 def _traceback(event: LogEvent) -> str:

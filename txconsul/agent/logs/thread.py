@@ -10,6 +10,7 @@ from threading import Condition, Thread
 from typing import Protocol
 
 from txconsul.agent.logs.file import CannotLog
+from txconsul.errors import error_text
 
 #: The maximum number of characters that wait for a destination. Further lines are dropped.
 QUEUED_MAX = 4 * 1024 * 1024
@@ -127,7 +128,7 @@ class LogThread:
         try:
             call(*arguments)
         except (OSError, ValueError, CannotLog) as error:  # the disk is full, or the pipe is closed
-            return getattr(error, "strerror", None) or str(error) or type(error).__name__
+            return getattr(error, "strerror", None) or error_text(error)
         finally:
             self._progress_at = self._seconds()
         return ""

@@ -37,7 +37,7 @@ from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
-from txconsul.errors import Cancelled, PermissionDenied, RequestRefused, TxconsulError, Unavailable
+from txconsul.errors import Cancelled, PermissionDenied, RequestRefused, TxconsulError, Unavailable, error_text
 from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -469,7 +469,7 @@ class LeafCertificates(Service):
                 text = "Cannot renew a certificate: service={service} error={error}"
                 self._log.warn(text, service=subject.service, error=error)
             self._failing.add(leaf)
-            self._job.failed(reason.getErrorMessage())
+            self._job.failed(error_text(reason))
         if leaf.issued is None and self._cached.get(subject) is leaf:
             self._drop(subject)  # the next query requests it again, also if it comes from a client that gets this error
         for done, (min_index, _) in list(leaf.waiting.items()):

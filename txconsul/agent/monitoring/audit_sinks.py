@@ -23,6 +23,7 @@ from txconsul.agent.logs.file import CannotLog, LogFile
 from txconsul.agent.logs.syslog import Syslog
 from txconsul.agent.timers import cancel
 from txconsul.configuration.sections.audit import AuditSink
+from txconsul.errors import error_text
 from txconsul.metrics.jobs import Job
 
 #: Seconds for which events are collected, and their bytes that are written at once.
@@ -246,7 +247,7 @@ class _Sink:
             )
 
     def _log_error(self, reason: Failure, text: str) -> None:
-        _log.error("{text}: sink={name} error={error}", text=text, name=self._name, error=reason.getErrorMessage())
+        _log.error("{text}: sink={name} error={error}", text=text, name=self._name, error=error_text(reason))
 
 
 class AuditSinks:

@@ -11,7 +11,7 @@ from twisted.python.failure import Failure
 
 from txconsul.configuration.sections.agent import TelemetrySection
 from txconsul.configuration.sections.transports import hide_secrets, parse_choice
-from txconsul.errors import TxconsulError, Unavailable
+from txconsul.errors import TxconsulError, Unavailable, error_text
 from txconsul.interfaces import IMetricExporter, IMetricExporterFactory, INetwork
 from txconsul.language.go.quote import quote
 from txconsul.metrics.jobs import Job
@@ -91,8 +91,8 @@ class MetricSink:
     def _log_failure(self, failure: Failure) -> None:
         self._running = None
         if not failure.check(CancelledError):
-            self.job.failed(failure.getErrorMessage())
-            self._log_error(failure.getErrorMessage())
+            self.job.failed(error_text(failure))
+            self._log_error(error_text(failure))
 
     def _log_error(self, error: str) -> None:
         """Log an error, but not again the same one every ten seconds."""

@@ -103,5 +103,5 @@ class CoordinateSender(Service):
         sending.addErrback(self._on_failure).addBoth(self._schedule_next)
 
     def _on_failure(self, reason: Failure) -> None:
-        if not self._is_stopping():
+        if self.running and not self._is_stopping():
             self._log.error("Coordinate update error: error={error}", error=reason.value)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import asdict
 
 from txconsul.codec import gomsgpack
-from txconsul.errors import PeerMisbehaved
+from txconsul.errors import PeerMisbehaved, error_text
 from txconsul.language.regexp.matching import Allowance, Pattern, TooCostly
 from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.language.uuids import UUID_TEXT
@@ -151,7 +151,7 @@ class UserEvents:
         try:
             event = read_event(payload, l_time)
         except BadEvent as error:
-            self._log.error(None, "Failed to decode event: error={error}", error=str(error))
+            self._log.error(None, "Failed to decode event: error={error}", error=error_text(error))
             return
         if event.version > EVENT_VERSION:
             self._log.warn(

@@ -25,7 +25,7 @@ from txconsul.codec.peer_stream import decode, encode
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.peering import exchange_secret
-from txconsul.errors import BadRequest, Unavailable
+from txconsul.errors import BadRequest, Unavailable, error_text
 from txconsul.grpc.client import SingleCall
 from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
 from txconsul.grpc.server import GRPCServer, Keepalive, ServerCall
@@ -150,9 +150,9 @@ class PeerPort(StateWatcher):
 
     def _on_open_failure(self, reason: Failure) -> None:
         if not reason.check(CannotStart, OSError):
-            self._log.warn("Cannot open the port for cluster peers yet: {error}", error=reason.getErrorMessage())
+            self._log.warn("Cannot open the port for cluster peers yet: {error}", error=error_text(reason))
         else:
-            self._log.error("Cannot open the port for cluster peers: {error}", error=reason.getErrorMessage())
+            self._log.error("Cannot open the port for cluster peers: {error}", error=error_text(reason))
         self._check_in(RETRY_SECONDS)
 
     async def _close(self) -> None:

@@ -19,7 +19,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.timers import PeriodicService
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.errors import DiskFailed, TxconsulError
+from txconsul.errors import DiskFailed, TxconsulError, error_text
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job
 from txconsul.storage.directory import replace_text
@@ -104,7 +104,5 @@ class LastSeen(PeriodicService):
     def _act(self) -> Deferred[None]:
         content = msgspec.json.encode(_Metadata(int(self._now_utc()))).decode()
         return self._job.track(self._worker.run(replace_text, self._path, content)).addErrback(
-            lambda reason: self._log.error(
-                "Cannot update server_metadata.json: {error}", error=reason.getErrorMessage()
-            )
+            lambda reason: self._log.error("Cannot update server_metadata.json: {error}", error=error_text(reason))
         )

@@ -48,7 +48,7 @@ from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.peering import PeeringDisabled
 from txconsul.endpoints.replicated_writes import REPLICATED_WRITES, wait_for_replication
-from txconsul.errors import Unavailable
+from txconsul.errors import Unavailable, error_text
 from txconsul.interfaces import IRaftTransport
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
@@ -472,7 +472,7 @@ class ServerService(ReportingMultiService, Observer):
 
     def _retry_establish(self, reason: Failure, term: int) -> None:
         if self._is_leader_in(term):
-            self._log.warn("Leadership cannot be established yet: {error}", error=reason.getErrorMessage())
+            self._log.warn("Leadership cannot be established yet: {error}", error=error_text(reason))
             self._clock.callLater(ESTABLISH_RETRY_SECONDS, self._establish, term)
 
     def _start_leading(self, _: object, term: int, started: float) -> None:

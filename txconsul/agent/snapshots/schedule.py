@@ -28,7 +28,7 @@ from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
 from txconsul.door.server_context import ArchiveAccess, SnapshotDownload
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, error_text
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge, Metrics
 
@@ -199,7 +199,7 @@ class _Schedule:
             lambda reason: _log.warn(
                 "Scheduled snapshots will fail while this server leads: destination={location} error={error}",
                 location=self._location,
-                error=reason.getErrorMessage(),
+                error=error_text(reason),
             )
         )
 
@@ -249,7 +249,7 @@ class _Schedule:
         if stopped.is_set():
             return 0.0
         self._failed_attempts += 1
-        seconds, error = min(RETRY.pause(self._failed_attempts), self._interval / 2), reason.getErrorMessage()
+        seconds, error = min(RETRY.pause(self._failed_attempts), self._interval / 2), error_text(reason)
         self._count_failure(error)
         text = "The scheduled snapshot failed, the next try is in {seconds:.3g} s: destination={location} error={error}"
         if reason.check(TxconsulError, OSError):

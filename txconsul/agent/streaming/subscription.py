@@ -29,7 +29,7 @@ from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import FairQueue, TimeSlicer
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, error_text
 from txconsul.language.duration import SECOND
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -387,7 +387,9 @@ class Subscription:
         if not (was_current and self._connections.is_reset(error)):
             self._failed.add(self._server.address)
             if not self._connections.note_failure(self._server, error):
-                _log.debug("A subscription to {name} has ended: {why}", name=self.key[0].service_name, why=str(error))
+                _log.debug(
+                    "A subscription to {name} has ended: {why}", name=self.key[0].service_name, why=error_text(error)
+                )
                 self.close()
                 return
         self._shared.slices.queue(self._reconnect(self._connections))  # thousands may end with one connection
@@ -416,7 +418,9 @@ class Subscription:
                     yield
         except Exception as error:
             if isinstance(error, TxconsulError):
-                _log.warn("A subscription to {name} has failed: {why}", name=self.key[0].service_name, why=str(error))
+                _log.warn(
+                    "A subscription to {name} has failed: {why}", name=self.key[0].service_name, why=error_text(error)
+                )
             else:
                 _log.failure("A subscription to {name} has failed", name=self.key[0].service_name)
             self.close()

@@ -12,6 +12,7 @@ from itertools import islice
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
+from txconsul.errors import error_text
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.proposals import Propose
@@ -75,4 +76,4 @@ class ACLExpiry(StateWatcher):
         done.addErrback(self._log_failure).addCallback(lambda _: self._check_in(PAUSE_SECONDS))
 
     def _log_failure(self, reason: Failure) -> None:
-        self._log.error("Cannot delete expired tokens: {error}", error=reason.getErrorMessage())
+        self._log.error("Cannot delete expired tokens: {error}", error=error_text(reason))

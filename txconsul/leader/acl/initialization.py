@@ -16,7 +16,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, error_text
 from txconsul.leader.proposals import Propose
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
@@ -84,7 +84,7 @@ class ACLInitialization(Service):
 
     def _retry_later(self, reason: Failure) -> None:
         if self.running:
-            self._log.error("Cannot initialize the ACL system yet: {error}", error=reason.getErrorMessage())
+            self._log.error("Cannot initialize the ACL system yet: {error}", error=error_text(reason))
             self._alarm.set(self._clock.seconds() + RETRY_SECONDS)
 
     async def _apply(self, command: Command, request: Record) -> None:

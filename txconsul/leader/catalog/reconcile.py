@@ -23,6 +23,7 @@ from twisted.python.failure import Failure
 from txconsul.consensus import Consensus
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.catalog import registration
+from txconsul.errors import error_text
 from txconsul.interfaces import ICaller
 from txconsul.leader.autopilot import ServerPool
 from txconsul.leader.catalog import member_registration
@@ -220,7 +221,7 @@ class Reconcile(Service):
     def _member_failed(self, reason: Failure, name: str) -> None:
         self._error = f"node {name}: {reason.getErrorMessage()}"
         if self.running:
-            self._log.warn("Cannot reconcile member node={node}: {error}", node=name, error=reason.getErrorMessage())
+            self._log.warn("Cannot reconcile member node={node}: {error}", node=name, error=error_text(reason))
 
     # ---- one member ----
 

@@ -14,7 +14,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
-from txconsul.errors import Unavailable
+from txconsul.errors import Unavailable, error_text
 from txconsul.language.duration import MILLISECOND
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
@@ -140,9 +140,9 @@ class KeyExpiry(StateWatcher):
         if failure is None:
             self._job.succeeded()
         else:
-            self._job.failed(failure.getErrorMessage())
+            self._job.failed(error_text(failure))
         if failure is not None and self.running and not failure.check(Unavailable):
-            self._log.error("Cannot delete expired keys: {error}", error=failure.getErrorMessage())
+            self._log.error("Cannot delete expired keys: {error}", error=error_text(failure))
         self._check_in(0 if failure is None else RETRY_SECONDS)
 
 

@@ -29,7 +29,7 @@ from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
 from txconsul.endpoints.mesh.ca import StateReadOnly
-from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
+from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, error_text
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.leader.mesh.ca_state import CAChanges, CAState
@@ -191,8 +191,8 @@ class CertificateAuthority(Service):
         else:
             problem, seconds = "Cannot check and renew the certificate authority", CHECK_RETRY_SECONDS
         if self.running:
-            self._log.warn("{problem}: {error}", problem=problem, error=reason.getErrorMessage())
-        self._job.failed(reason.getErrorMessage())
+            self._log.warn("{problem}: {error}", problem=problem, error=error_text(reason))
+        self._job.failed(error_text(reason))
         self._check_within(seconds)
 
     def _check_within(self, seconds: float) -> None:

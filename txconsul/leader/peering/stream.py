@@ -23,7 +23,7 @@ from twisted.logger import Logger
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, KINDS, SERVICE, SERVICES, decode, encode
 from txconsul.driver import Alarm
-from txconsul.errors import BadRequest, CallTimedOut, InvalidRequest, TxconsulError
+from txconsul.errors import BadRequest, CallTimedOut, InvalidRequest, TxconsulError, error_text
 from txconsul.leader.peering import exports as peer_exports
 from txconsul.leader.peering import imports as peer_imports
 from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUNDLE, ExportedResource, resources_of
@@ -238,7 +238,9 @@ class PeerStream:
         try:
             state = peer_exports.present_state(store, name, resource, self._datacenter)
         except InvalidRequest as error:
-            self._log.warn("Peer {name} gets no update of {id}: {error}", name=name, id=resource.id, error=str(error))
+            self._log.warn(
+                "Peer {name} gets no update of {id}: {error}", name=name, id=resource.id, error=error_text(error)
+            )
             return None
         is_sent = self._sent.get(resource, ExportedInstances() if resource.way_to else None) == state
         if is_sent and resource not in self.refusals.exports:

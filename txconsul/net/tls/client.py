@@ -19,6 +19,7 @@ from twisted.internet.ssl import CertificateOptions, platformTrust
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.errors import error_text
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.contexts import (
     UNLIMITED,
@@ -172,7 +173,7 @@ def _info_callback(connection: SSL.Connection, where: int, ret: int) -> None:
     try:
         why = handshake.verify(connection)
     except Exception as error:
-        why = str(error) or type(error).__name__
+        why = error_text(error)
     if why:
         set_untrusted(connection, why)
         connection.get_app_data().failVerification(Failure(CertificateError(why)))

@@ -29,6 +29,7 @@ import msgpack
 
 from txconsul.codec import gomsgpack
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.errors import error_text
 from txconsul.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -359,7 +360,7 @@ class _Values:
         except msgpack.OutOfData:
             raise
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-            raise BadRaft(f"malformed msgpack: {error or type(error).__name__}") from None
+            raise BadRaft(f"malformed msgpack: {error_text(error)}") from None
 
 
 class Requests:

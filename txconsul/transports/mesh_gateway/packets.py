@@ -17,6 +17,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.driver import Alarm
+from txconsul.errors import error_text
 from txconsul.net.dialing import factory_for
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.transports.context import ServerName
@@ -92,7 +93,7 @@ class _SendingProtocol(Protocol):
         self._dialing = None
         self._leave_sender()
         if not reason.check(CancelledError):
-            self._sender.dialer.log.warn(self._server, "WAN gossip is lost: {error}", error=reason.getErrorMessage())
+            self._sender.dialer.log.warn(self._server, "WAN gossip is lost: {error}", error=error_text(reason))
 
     def connectionMade(self) -> None:
         self._dialing = None

@@ -13,6 +13,7 @@ from twisted.internet.protocol import DatagramProtocol
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.errors import error_text
 from txconsul.interfaces import INetwork
 from txconsul.language.endpoint_strings import parse_description
 from txconsul.language.ip_addresses import parse_ip
@@ -113,7 +114,7 @@ class ProxiedNetwork:
         """Gossip treats a failed connection as a lost packet, so nothing else would name the cause."""
         if isinstance(reason.value, ProxyError):
             self._warnings.warn(
-                reason.value.problem, "dial {target}: {error}", target=str(target), error=str(reason.value)
+                reason.value.problem, "dial {target}: {error}", target=str(target), error=error_text(reason.value)
             )
         return reason
 

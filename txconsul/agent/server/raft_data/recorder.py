@@ -13,6 +13,7 @@ from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress,
 from txconsul.agent.server.raft_data.set_aside import set_aside_copies, way_back
 from txconsul.agent.timers import PeriodicService
 from txconsul.consensus import Consensus, Observer
+from txconsul.errors import error_text
 from txconsul.interfaces import ILogStore
 from txconsul.metrics.jobs import Job
 from txconsul.net.throttled_log import ThrottledLog
@@ -89,7 +90,7 @@ class ProgressRecorder(PeriodicService, Observer):
 
     def _on_failure(self, failure: Failure) -> None:
         self._written = None
-        self._errors.error("write", "Cannot update raft-progress: {error}", error=failure.getErrorMessage())
+        self._errors.error("write", "Cannot update raft-progress: {error}", error=error_text(failure))
 
     def _present(self) -> RaftProgress | None:
         consensus = self._consensus

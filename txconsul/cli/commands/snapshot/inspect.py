@@ -19,6 +19,7 @@ from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.tables import align
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
+from txconsul.errors import error_text
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
 from txconsul.records.command import Command
 from txconsul.records.operator.snapshot import SnapshotMeta
@@ -162,7 +163,7 @@ class StateReader:
         except msgpack.OutOfData:
             raise BadMessage(f"failed to decode {what}, error unexpected EOF") from None
         except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-            raise BadMessage(f"failed to decode {what}, error {error or type(error).__name__}") from None
+            raise BadMessage(f"failed to decode {what}, error {error_text(error)}") from None
 
 
 #: Consul's settings of Go's tabwriter for this command.
