@@ -7,12 +7,19 @@ afford. Calls due at the same moment come in the order in which they were schedu
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from heapq import heappop, heappush
+from typing import Any
 
+from twisted.internet import task
+from twisted.internet.defer import Deferred
 from twisted.internet.error import AlreadyCalled, AlreadyCancelled
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from zope.interface import implementer
+
+#: Seconds for one step of a cooperative task. With 0, an endless task would stop the time.
+_TASK_STEP_SECONDS = 0.0001
 
 
 @implementer(IDelayedCall)
@@ -78,8 +85,25 @@ def _nothing() -> None:
     """Replaces the function of a cancelled call."""
 
 
+class _Cooperating:
+    """
+    Lets a clock replace Twisted's global cooperator during its calls. That one needs the real reactor, and sends the
+    bodies of HTTP requests, for example.
+    """
+
+    def cooperate(self: Any, iterator: Iterator[Any]) -> Any:
+        """Run an iterator in simulated time, and return its C{CooperativeTask}."""
+        one_step_a_turn = task.Cooperator(lambda: lambda: True, partial(self.callLater, _TASK_STEP_SECONDS))
+        return one_step_a_turn.cooperate(iterator)
+
+    def coiterate(self, iterator: Iterator[Any]) -> Deferred[Any]:
+        """Run an iterator in simulated time, and return a Deferred that fires at its end."""
+        done: Deferred[Any] = self.cooperate(iterator).whenDone()
+        return done
+
+
 @implementer(IReactorTime)
-class SimulatedClock:
+class SimulatedClock(_Cooperating):
     """
     A clock that moves only when its methods are called.
 
@@ -157,11 +181,16 @@ class SimulatedClock:
             self._push(call)
             return
         call.called = True
-        call.function(*call.arguments, **call.keywords)
+        cooperator = task._theCooperator
+        task._theCooperator = process or self  # type: ignore[assignment]
+        try:
+            call.function(*call.arguments, **call.keywords)
+        finally:
+            task._theCooperator = cooperator
 
 
 @implementer(IReactorTime)
-class ProcessClock:
+class ProcessClock(_Cooperating):
     """
     The clock of one process. The time is the same for all, but calls wait while the process is paused (a stopped
     process, a long garbage collection, a suspended virtual machine).

@@ -1,5 +1,5 @@
 """
-A network whose connections are WebSockets. It is made for txconsul's `FramedNetwork`, which adds the datagrams.
+Endpoints whose connections are WebSockets. They are made for txconsul's `EndpointTransport`, which adds the datagrams.
 
 That also limits the time of handshakes and the number of incoming ones. So Autobahn's timers are off; they would not
 use the network's clock.
@@ -9,29 +9,30 @@ from autobahn.twisted import websocket
 from autobahn.websocket.types import ConnectionDeny
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectError
-from twisted.python.components import proxyForInterface
-
-from txconsul.interfaces import INetwork
-from txconsul.language.endpoint_strings import parse_description
 
 HANDSHAKE_BYTES_MAX = 16384
 
 
-class WebSocketNetwork(proxyForInterface(INetwork, "below")):
+class WebSockets:
     """Requests one path, by which a reverse proxy can route, and accepts any."""
 
-    def __init__(self, below, path):
-        self.below = below
+    def __init__(self, path):
         self.path = path
 
-    def listen(self, description, factory):
-        return self.below.listen(description, ServerFactory(factory, self.clock))
+    def wrap_client(self, endpoint, options, context, clock):
+        return WebSocketEndpoint(endpoint, self.path, clock)
 
-    async def connect(self, description, factory):
-        _, positional, named = parse_description(description)
-        host, port = named.get("host") or positional[0], named.get("port") or positional[-1]
-        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        client = await self.below.connect(description, ClientFactory(f"ws://{address}{self.path}", reactor=self.clock))
+    def wrap_server(self, endpoint, options, context, clock):
+        return endpoint.wrapped(lambda factory: ServerFactory(factory, clock))
+
+
+class WebSocketEndpoint:
+    def __init__(self, tcp, path, clock):
+        host = f"[{tcp.host}]" if ":" in tcp.host else tcp.host
+        self.tcp, self.url, self.clock = tcp, f"ws://{host}:{tcp.port}{path}", clock
+
+    async def connect(self, factory):
+        client = await self.tcp.connect(ClientFactory(self.url, reactor=self.clock))
         await client.opened
         return client.attach(factory)
 
@@ -72,10 +73,7 @@ class StreamMixin:
     def attach(self, factory):
         """Connect the protocol of a factory, and return it."""
         protocol = self.inner = factory.buildProtocol(self.transport.getPeer())
-        if protocol is None:
-            self.transport.abortConnection()
-        else:
-            protocol.makeConnection(Stream(self))
+        protocol.makeConnection(Stream(self))
         return protocol
 
     def dataReceived(self, data):
@@ -114,7 +112,6 @@ class Server(StreamMixin, websocket.WebSocketServerProtocol):
 
 class ServerFactory(websocket.WebSocketServerFactory):
     protocol = Server
-    noisy = False
 
     def __init__(self, inner, clock):
         super().__init__(reactor=clock)
@@ -141,4 +138,3 @@ class Client(StreamMixin, websocket.WebSocketClientProtocol):
 
 class ClientFactory(websocket.WebSocketClientFactory):
     protocol = Client
-    noisy = False
