@@ -114,6 +114,7 @@ nav:
       - Extending:
           - Overview: docs/extending.md
           - docs/extending/transports.md
+          - docs/extending/tunnels.md
           - docs/extending/stores.md
           - docs/extending/auth-methods.md
           - docs/extending/ca.md

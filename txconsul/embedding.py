@@ -274,7 +274,7 @@ class AgentService(Service):
             if they are invalid, or if the agent does not run.
         """
         agent = self._run.agent
-        if agent is None or not self.running:
+        if agent is None or not agent.running or not self.running:
             return ReactorResult(fail(Unavailable("the agent is not running")), self._reactor)
         return ReactorResult(agent.reloading.reload(), self._reactor)
 

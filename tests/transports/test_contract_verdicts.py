@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import combinations
+
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.error import ConnectError
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from tests import slow
-from tests.transports.wrappers import Encoded, SinglePortEncoding, WrappedNetwork, Wrapping
+from tests import long_search, slow
+from tests.transports.wrappers import Encoded, Serving, SinglePortEncoding, WrappedNetwork, Wrapping
+from txconsul.net.http.client import request
 from txconsul.testing import MemoryCluster
 from txconsul.testing.contracts import TransportContract
 
@@ -43,6 +46,29 @@ TRANSPORTS = {
     "knows no timeout": (only_if(lambda to: "timeout=" not in to), ["rpc", "wan"], False),
 }
 
+#: Each choice of links, and whether it works with a transport that changes the bytes: without and with a single port.
+LINKS = {
+    links: ("clients" not in links and ("wan" not in links or "rpc" in links), "clients" not in links)
+    for count in range(1, 5)
+    for links in combinations(("lan", "rpc", "wan", "clients"), count)
+}
+
+
+class Sharing(WrappedNetwork):
+    """Behaves as if all connections were in the first one. A careful one drops that when a connect is cancelled."""
+
+    is_careful = False
+    _first = ()
+
+    def connect(self, description, factory):
+        if any(stream.is_forgotten for stream in self._first):
+            return Deferred(lambda _: self.is_careful and self._first.clear())
+        return super().connect(description, factory).addCallback(self._remember)
+
+    def _remember(self, protocol):
+        self._first = self._first or list(self.original.streams)[-1:]
+        return protocol
+
 
 class VerdictTests(SynchronousTestCase):
     def complaint(self, provider, links, test="test_streams"):
@@ -63,6 +89,53 @@ class VerdictTests(SynchronousTestCase):
         for name, (provider, links, works) in TRANSPORTS.items():
             verdicts = not self.complaint(provider, links), self.federates(provider, links)
             self.assertEqual(verdicts, (works, works), name)
+
+    def writes(self, provider, links):
+        """Return whether a write passes from a client agent to the last datacenter."""
+        names = ("dc1", "dc2") if "wan" in links else ("dc1",)
+        cluster = MemoryCluster(1, 1, datacenters=names, plugins=[provider])
+        self.addCleanup(cluster.stop)
+        for agent in cluster.agents.values():
+            agent.configuration["transports"] = {one: provider.name for one in links if agent.is_server or one != "wan"}
+            agent.start()
+        cluster.advance(10)
+        to, statuses = f"tcp:{cluster['client1'].address}:8500", []
+        writing = request(cluster.client, to, "PUT", f"/v1/kv/a?dc={names[-1]}", b"")
+        writing.addCallbacks(lambda response: statuses.append(response.status), lambda _: None)
+        cluster.advance(10)
+        return statuses == [200]
+
+    def assert_verdicts(self, provider, links, works):
+        complaint = self.complaint(provider, links) or self.complaint(provider, links, "test_cluster")
+        self.assertEqual((not complaint, self.writes(provider, links)), (works, works), (links, complaint))
+
+    @slow
+    def test_oneDatacenter(self):
+        self.assert_verdicts(Wrapping(Encoded), ("lan", "rpc"), True)
+
+    @long_search
+    def test_allLinks(self):
+        for links, (encoded, single_port) in LINKS.items():
+            self.assert_verdicts(Wrapping(), links, True)
+            self.assert_verdicts(Wrapping(Encoded), links, encoded)
+            self.assert_verdicts(SinglePortEncoding(), links, single_port)
+
+    def test_forgottenTunnel(self):
+        """A transport passes only if it replaces a tunnel that a firewall has forgotten."""
+        provider = Wrapping()
+        provider.network = lambda options, below, context: Sharing(below)
+        self.assertIn("is not replaced", self.complaint(provider, ["rpc"], "test_forgottenConnections"))
+        self.patch(Sharing, "is_careful", True)
+        self.assertEqual(self.complaint(provider, ["rpc"], "test_forgottenConnections"), "")
+
+    def test_service(self):
+        """A service runs while it is used."""
+        provider = Serving()
+        self.assertEqual(self.complaint(provider, ["lan", "rpc"], "test_stop"), "")
+        self.assertEqual([one.events for one in provider.networks], [["start", "use", "stop"]] * 4)
+
+    def test_stopHangs(self):
+        self.assertIn("within 5 s", self.complaint(Serving(stop=Deferred), ["rpc"], "test_stop"))
 
     def test_listensOnce(self):
         """An agent never listens again on a network that it has stopped."""

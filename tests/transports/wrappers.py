@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from twisted.application.service import Service
 from twisted.internet.protocol import Protocol
 from twisted.protocols.policies import ProtocolWrapper, WrappingFactory
 from twisted.python.components import proxyForInterface
 from zope.interface import alsoProvides, implementer
 
 from txconsul.interfaces import INetwork, ISinglePortNetwork, ITransportProvider
+from txconsul.transports.framing import FramedNetwork
 
 
 class Minimal(Protocol):
@@ -111,3 +113,49 @@ class SinglePortEncoding:
         if context.traffic == "gossip":
             alsoProvides(network, ISinglePortNetwork)
         return network
+
+
+class ServedNetwork(Service, proxyForInterface(INetwork)):
+    """Records its start, its stop, and whether it listens or connects before, between or after them."""
+
+    def __init__(self, below, context, provider):
+        self.original, self.context, self._provider, self.events = below, context, provider, []
+
+    def startService(self):
+        self.events.append("start")
+        return self._provider.start()
+
+    def stopService(self):
+        self.events.append("stop")
+        return self._provider.stop()
+
+    def _used(self):
+        if self.events[-1:] != ["use"]:
+            self.events.append("use")
+        return self.original
+
+    def listen(self, description, factory):
+        return self._used().listen(description, factory)
+
+    def connect(self, description, factory):
+        return self._used().connect(description, factory)
+
+
+@implementer(ITransportProvider)
+class Serving:
+    """Its networks are services, which call C{start} and C{stop}. Those for gossip are inside a C{FramedNetwork}."""
+
+    name = "serving"
+
+    def __init__(self, start=lambda: None, stop=lambda: None):
+        self.start, self.stop, self.networks = start, stop, []
+
+    def network(self, options, below, context):
+        self.networks.append(network := ServedNetwork(below, context, self))
+        return FramedNetwork(network, context) if context.traffic == "gossip" else network
+
+    def events(self, node):
+        """Return the link and the events of each network of a node that has any."""
+        return [
+            (one.context.link, *one.events) for one in self.networks if one.events and one.context.node_name == node
+        ]

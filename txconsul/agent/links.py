@@ -7,6 +7,8 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
+from twisted.application.service import IService
+from twisted.python.components import proxyForInterface
 from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
@@ -17,6 +19,7 @@ from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import IMetricSink, INetwork, ITransportProvider
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.plugins import TRANSPORTS, PluginError, describe_import_errors
+from txconsul.providers.network_services import NetworkServices
 from txconsul.providers.plugin_calls import PluginCaller, is_built_in, plugin_log
 from txconsul.providers.plugin_proxies import network_proxy
 from txconsul.transports.context import AgentTLS, Link, ServerName, Traffic, TransportContext
@@ -60,13 +63,17 @@ def make_links(
     metrics: IMetricSink,
     server_at: Callable[[str, int], ServerName | None] = lambda host, port: None,
     gateways_to: Callable[[str], Sequence[tuple[str, int]]] = lambda datacenter: (),
+    services: NetworkServices | None = None,
 ) -> Links:
     """
     Ask the configured transports for their networks. Nothing is opened.
 
+    @param services: gets the networks, so that the caller can start those that it uses.
     @raise ConfigurationError: a transport is not installed, is broken, or refuses its options.
     @raise TransportFileError: there is no such error, but a transport cannot read a file.
     """
+    if IService.providedBy(below):  # its owner starts and stops it, so no wrapper may pass these calls on
+        below = proxyForInterface(INetwork)(below)
     networks, file_errors = [], []
     providers = {link: _find_provider(configuration, link) for link in LINKS}
     pools = {
@@ -92,7 +99,7 @@ def make_links(
             gateways_to=gateways_to,
         )
         try:
-            networks.append(_make_network(configuration, providers[link], below, context))
+            networks.append(_make_network(configuration, providers[link], below, context, services))
         except TransportFileError as error:
             file_errors.append(error)
     if file_errors:
@@ -123,7 +130,11 @@ def _find_provider(configuration: AgentConfiguration, link: str) -> ITransportPr
 
 
 def _make_network(
-    configuration: AgentConfiguration, provider: ITransportProvider, below: INetwork, context: TransportContext
+    configuration: AgentConfiguration,
+    provider: ITransportProvider,
+    below: INetwork,
+    context: TransportContext,
+    services: NetworkServices | None,
 ) -> INetwork:
     name, options = configuration.transports.choice(context.link)
     hide = partial(hide_secrets, options=options)
@@ -147,7 +158,10 @@ def _make_network(
     except Invalid:
         reason = f"{name}: the transport is broken: its result, a {type(network).__name__}, does not provide INetwork"
         raise _refusal(configuration, context.link, reason) from None
-    return wrap(network)
+    wrapped = wrap(network)
+    if services is not None:
+        services.add(wrapped, network, replace(caller, expected=()))
+    return wrapped
 
 
 def _refusal(configuration: AgentConfiguration, link: str, reason: str) -> ConfigurationError:

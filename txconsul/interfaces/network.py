@@ -140,7 +140,8 @@ class ITransportProvider(Interface):
         @param options: the setting's other words, C{key=value}, as a dict of strings.
         @param below: the default L{INetwork}, which the new one may wrap or return.
         @param context: a L{txconsul.transports.TransportContext}.
-        @return: an L{INetwork}. It has no method to stop it: it releases what it holds when its ports stop listening.
+        @return: an L{INetwork}. If it provides C{IService}, it is started before its first use and stopped after its
+            last. Otherwise it releases what it holds when its ports stop listening.
         @raise ValueError: an option is invalid, or the transport cannot carry this link; the text gives the reason.
         """
 

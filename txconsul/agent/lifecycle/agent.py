@@ -41,7 +41,7 @@ from txconsul.agent.protection.comparison import EarlierStarts, ProtectionCompar
 from txconsul.agent.reloadable import Change, Part, at_once
 from txconsul.agent.requests.cache_settings import fetch_limits
 from txconsul.agent.server.stores import Stores
-from txconsul.agent.timers import ReportingMultiService
+from txconsul.agent.timers import ReportingMultiService, cancel
 from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
@@ -75,6 +75,7 @@ class Agent(ReportingMultiService):
 
     _log = Logger("txconsul.agent")
     _is_stopping = False
+    _starting: Deferred[None] | None = None
 
     def __init__(
         self,
@@ -206,6 +207,9 @@ class Agent(ReportingMultiService):
 
     def hang_up(self, log_file: LogFile | None) -> None:
         """Handle SIGHUP. Logs that were moved are reopened first, since the reload may fail."""
+        if self._waits_for_networks:
+            self._log.warn("No reload: the agent still waits for the start of a transport")
+            return
         if self.running:
             reopen_log(log_file, self._basic.stores.log_file)
         self._serving.auditing.reopen()
@@ -287,12 +291,14 @@ class Agent(ReportingMultiService):
         Join the gossip pools, start services and checks, open the ports, and only then write to the catalog. An error
         ends the agent.
         """
-        try:
-            self._start()
-        except Exception:
-            self._basic.failed(Failure())
+        self._starting = Deferred.fromCoroutine(self._start())
+        self._starting.addErrback(lambda reason: None if self._is_stopping else self._basic.failed(reason))
 
-    def _start(self) -> None:
+    @property
+    def _waits_for_networks(self) -> bool:
+        return self._starting is not None and not self._starting.called
+
+    async def _start(self) -> None:
         configuration = self._configuration
         self._basic.network.divide(self._basic.environment.begin())
         self._pid_file.write()
@@ -312,6 +318,7 @@ class Agent(ReportingMultiService):
         )
         if self._protection is not None:
             self._protection.compare()
+        await self._cluster.services.start(*self._cluster.used_networks)
         super().startService()
         DeferredList([self._has_servers, self.listening]).addCallback(self._servers_ready)
         DeferredList([self._has_servers, self._loaded]).addCallback(self._write_to_catalog)
@@ -369,7 +376,7 @@ class Agent(ReportingMultiService):
 
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """See L{GracefulLeave.leave_at<txconsul.agent.lifecycle.graceful_leave.GracefulLeave.leave_at>}."""
-        return self.leaving.leave_at(signal_number)
+        return None if self._waits_for_networks else self.leaving.leave_at(signal_number)
 
     def stopService(self) -> Deferred[None]:
         """Close the ports, finish the requests under way, and close everything else."""
@@ -379,6 +386,7 @@ class Agent(ReportingMultiService):
         return Deferred.fromCoroutine(self._stop())
 
     async def _stop(self) -> None:
+        cancel(self._starting)
         self.reloading.stop()
         try:
             if self.running:
@@ -389,6 +397,9 @@ class Agent(ReportingMultiService):
             if self.secured is not None:
                 await self.secured.flush()
         finally:
+            await self._cluster.services.stop()
+            if self._starting is not None:
+                self._pid_file.remove()
             await self._basic.stores.close()
         self._log.info("Stopped")
 
@@ -409,4 +420,3 @@ class Agent(ReportingMultiService):
             await self.delegate.finish()
         self._requests.coalescer.close()
         await super().stopService()
-        self._pid_file.remove()

@@ -16,6 +16,7 @@ from txconsul.agent.server.stores import Stores
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
+from txconsul.providers.network_services import NetworkServices
 from txconsul.rpc.dialer import Dialer
 
 _log = Logger("txconsul.agent")
@@ -36,6 +37,7 @@ class AutoConfigStart:
         self._configuration = configuration
         self._stores = stores
         self._network = network
+        self.services = NetworkServices(network.clock)
         self._environment = environment
         self.received = ReceivedConfiguration(
             configuration.data_dir, stores.files, has_own_key=bool(configuration.encrypt)
@@ -77,7 +79,8 @@ class AutoConfigStart:
         configuration, stores, environment = self._configuration, self._stores, self._environment
         _log.info("auto_config: requesting the configuration from the servers; the agent starts when it has it")
         tls = InternalTLS(configuration)
-        links = make_links(configuration, self._network, tls, Metrics())
+        links = make_links(configuration, self._network, tls, Metrics(), services=self.services)
+        await self.services.start(links.rpc)
         dialer = Dialer(links.rpc, tls.outgoing, bind_address=configuration.rpc_source_address)
         request = AutoConfigRequest(configuration, self.received, self._network, dialer, stores.configuration)
         signing = SigningContext(

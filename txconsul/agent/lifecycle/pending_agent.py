@@ -18,6 +18,7 @@ from txconsul.agent.logs.file import LogFile
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.providers.network_services import NetworkServices
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration
@@ -44,6 +45,10 @@ class Preparation(Protocol):
     @property
     def secured(self) -> SecuredAgent | None:
         """See L{Agent}."""
+
+    @property
+    def services(self) -> NetworkServices:
+        """The temporary networks that L{run} starts. Its caller stops them."""
 
     async def run(
         self, read: Callable[[], Awaitable[AgentConfiguration]], is_running: Callable[[], bool]
@@ -84,6 +89,7 @@ class PendingAgent(Service):
 
     def _on_failure(self, reason: Failure) -> None:
         if not reason.check(CancelledError):
+            self._preparation.services.stop()
             self._failed(reason)
 
     def _read_configuration(self) -> AgentConfiguration:
@@ -93,6 +99,7 @@ class PendingAgent(Service):
         configuration = await self._preparation.run(
             lambda: self._stores.configuration.run(self._read_configuration), lambda: bool(self.running)
         )
+        await self._preparation.services.stop()
         if self.running:
             self._agent = self._make_agent(configuration, self._read_configuration, self._preparation)
             self._agent.startService()
@@ -123,6 +130,7 @@ class PendingAgent(Service):
         return Deferred.fromCoroutine(self._stop()) if self._agent is None else self._agent.stopService()
 
     async def _stop(self) -> None:
+        await self._preparation.services.stop()
         await self._preparation.flush()
         await self._stores.close()
         _log.info("Stopped")

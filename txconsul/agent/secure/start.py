@@ -31,6 +31,7 @@ from txconsul.connect.known_datacenters import as_secondary
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.interfaces import INetwork, ISinglePortNetwork
 from txconsul.metrics.metrics import Metrics
+from txconsul.providers.network_services import NetworkServices
 from txconsul.records.secure.cluster import CLIENT, DATACENTER, SERVER, Founding, ServerCopy, encode
 from txconsul.records.secure.invitation import Invitation, node_name_problem
 from txconsul.records.secure.setup import REDEEM, SetupRefused, SetupRequest, SetupResponse
@@ -60,6 +61,7 @@ class SecuredStart:
         self._configuration = configuration
         self._stores = stores
         self._network = network
+        self.services = NetworkServices(network.clock)
         self._environment = environment
         self._path = os.path.join(configuration.data_dir, SECURED_AGENT_FILE)
         self.settings: Mapping[str, object] = {}
@@ -216,8 +218,9 @@ class SecuredStart:
         """Ask the servers until one has decided. @raise CannotSetUp: it has refused."""
         configuration, network = self._configuration, self._network
         tls = InternalTLS(configuration)
-        links = make_links(configuration, network, tls, Metrics())
+        links = make_links(configuration, network, tls, Metrics(), services=self.services)
         link = links.wan_calls if invitation.new_datacenter else links.rpc
+        await self.services.start(link)
         calls = SetupCalls(link, file.private_key, configuration, self._environment, tls)
         expected, rng = (
             ExpectedServer(invitation.server_name, {invitation.fingerprint}),

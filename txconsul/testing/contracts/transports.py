@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest import SkipTest
 from uuid import UUID
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -29,6 +30,8 @@ from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.http.client import request
 from txconsul.net.interfaces import IReactor
+from txconsul.providers.network_services import NetworkServices
+from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.rpc.dialer import DIAL_TIMEOUT
 from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
@@ -142,7 +145,7 @@ class TransportContract(StreamContract):
 
     @ivar options: valid options.
     @ivar bad_options: options that must be refused.
-    @ivar links: those on which the transport is set, all at once.
+    @ivar links: those on which the transport is set, all at once. Without C{wan}, there is one datacenter.
     @ivar reactor: set it to the global reactor if the transport opens sockets itself. The tests then run on loopback.
     """
 
@@ -194,6 +197,20 @@ class TransportContract(StreamContract):
         self.addCleanup(free.close)
         return map(free.port, range(1, 100))
 
+    @cached_property
+    def _failed_stops(self) -> list[Failure]:
+        return []
+
+    @cached_property
+    def _services(self) -> NetworkServices:
+        self.addCleanup(lambda: Deferred.fromCoroutine(self._stop_services()))
+        return NetworkServices(self._real_clock or self.clock, self._failed_stops.append)
+
+    async def _stop_services(self) -> None:
+        await self._call(self._services, "stop")
+        if self._failed_stops:
+            self._failed_stops.pop().raiseException()
+
     def _context(
         self, side: int, link: Link, traffic: Traffic, port: int = 8301, datacenter: str = "dc1"
     ) -> TransportContext:
@@ -219,7 +236,7 @@ class TransportContract(StreamContract):
         if "wan" not in self.links or self._receiver_of_wan_calls() is not None:
             return
         client, server, data = Collector(), Collector(), payload(100)
-        caller, callee = self._new_end(0, ("wan", "calls"), "dc1"), self._new_end(1, None, "dc2")
+        caller, callee = await self._new_end(0, ("wan", "calls"), "dc1"), await self._new_end(1, None, "dc2")
         await self._listen(callee, factory_for(lambda: server))
         connecting, failures = self._dial(caller, *callee.address, client), list[Failure]()
         connecting.addCallback(lambda _: client.transport.write(data)).addErrback(failures.append)
@@ -232,12 +249,14 @@ class TransportContract(StreamContract):
             await self._end(client, server)
             await self._close(callee)
 
-    def _new_end(self, side: int, use: tuple[Link, Traffic] | None, datacenter: str) -> _End:
-        """Make one side of a link. @param use: None for the default network."""
+    async def _new_end(self, side: int, use: tuple[Link, Traffic] | None, datacenter: str) -> _End:
+        """Make and start one side of a link. @param use: None for the default network."""
         (network, host), port = self._hosts[side], next(self._ports)
         if use is not None:
             context = self._context(side, *use, port, datacenter)
             network = self.make_provider().network(dict(self.options), network, context)
+            self._services.add(network, network, PluginCaller("the network's service", network, (Exception,)))
+            await self._call(self._services, "start", network)
         end = _End(network, host, port, use is not None and use[1] == "gossip", _Packets(), [])
         self.addCleanup(lambda: Deferred.fromCoroutine(self._close(end)))
         return end
@@ -248,8 +267,8 @@ class TransportContract(StreamContract):
         if receiver == ("wan", "calls"):
             await self._check_wan_calls()
             receiver = self._receiver_of_wan_calls()
-        caller = self._new_end(0, None if link == "clients" else (link, traffic), "dc1")
-        callee = self._new_end(1, receiver, "dc2" if link == "wan" else "dc1")
+        caller = await self._new_end(0, None if link == "clients" else (link, traffic), "dc1")
+        callee = await self._new_end(1, receiver, "dc2" if link == "wan" else "dc1")
         if caller.has_datagrams:
             await self._listen(caller, factory)
         await self._listen(callee, factory)
@@ -362,8 +381,44 @@ class TransportContract(StreamContract):
                     first.packets.transport.write(b"lost", ("10.0.0.99", second.port))
                 await self._exchange_packets(first, second)
 
+    async def test_forgottenConnections(self) -> None:
+        """After a firewall has forgotten all connections, new ones and packets work, while an old one is still open."""
+        if self.reactor is not None:
+            raise SkipTest("only the simulated network has a firewall")
+        for use in self._uses():
+            caller, callee = await self._open_link(*use)
+            directions = [(caller, callee), (callee, caller)] if caller.has_datagrams else [(caller, callee)]
+            old = [await self._connect(*ends) for ends in directions]
+            for client in old:
+                client.transport.write(b"hello")
+            if caller.has_datagrams:
+                await self._exchange_packets(caller, callee)
+            await self._sleep(1.0)
+            self.wire.forget(self._plugin_hosts, self.wire.hosts)
+            for client in old:
+                client.transport.write(b"lost")
+            deadline = self.clock.seconds() + PATIENCE_SECONDS
+            while directions := [ends for ends in directions if not await self._reaches(*ends)]:
+                if self.clock.seconds() > deadline:
+                    self.fail(f"{' '.join(use)}: a connection that a firewall has forgotten is not replaced")
+            await self._end(*old)
+
+    async def _reaches(self, caller: _End, callee: _End) -> bool:
+        """Return whether a new connection and packets work in time. Then cancel or abort it, as an agent does."""
+        client = Collector()
+        connecting = self._dial(caller, *callee.address, client)
+        connecting.addCallbacks(lambda _: client.transport.write(b"hello"), lambda _: None)
+        callee.packets.received.clear()
+        for _ in range(int(DIAL_TIMEOUT)):
+            if caller.has_datagrams:
+                caller.packets.transport.write(b"probe", callee.address)
+            await self._sleep(1.0)
+        connecting.cancel()
+        await self._end(client)
+        return client.data == b"hello" and (bool(callee.packets.received) or not caller.has_datagrams)
+
     async def test_stop(self) -> None:
-        """When its ports stop listening, a network holds no connection and no timer. The ports are free."""
+        """After its ports and its service stop, a network holds no connection and no timer. The ports are free."""
         for use in self._uses():
             caller, callee = await self._open_link(*use)
             await self._echo(caller, callee, b"data")
@@ -371,17 +426,19 @@ class TransportContract(StreamContract):
                 await self._exchange_packets(caller, callee)
             await self._close(caller)
             await self._close(callee)
+            await self._stop_services()
             self.assert_released()
             await self._listen(callee._replace(network=self._hosts[1][0]))
             await self._close(callee)
 
     async def test_cluster(self) -> None:
-        """Whole agents start with the transport. Writes pass from a client agent to both datacenters."""
+        """Whole agents start with the transport. Writes pass from a client agent to each datacenter."""
         provider = self.make_provider()
         choice = " ".join([provider.name, *(f"{key}={json.dumps(value)}" for key, value in self.options.items())])
         agents, ports = [], []
-        for number, datacenter in enumerate(("dc1", "dc2", "dc1")):
-            host, is_server = LOOPBACK if self.reactor else f"10.0.0.{number + 1}", number < 2
+        datacenters = ("dc1", "dc2") if "wan" in self.links else ("dc1",)
+        for number, datacenter in enumerate((*datacenters, "dc1")):
+            host, is_server = LOOPBACK if self.reactor else f"10.0.0.{number + 1}", number < len(datacenters)
             ports.append({name: next(self._ports) for name in ("http", "server", "serf_lan", "serf_wan")})
             first = LOOPBACK if self.reactor else "10.0.0.1"
             keys = _server_settings(self._directory, f"agent{number}", datacenter) | {
@@ -393,14 +450,14 @@ class TransportContract(StreamContract):
                 "data_dir": str(self._directory / f"agent{number}"),
                 "ports": ports[-1] | dict.fromkeys(("dns", "grpc", "grpc_tls"), -1),
                 "retry_join": [] if is_server else [f"{first}:{ports[0]['serf_lan']}"],
-                "retry_join_wan": [f"{first}:{ports[0]['serf_wan']}"] if number == 1 else [],
+                "retry_join_wan": [f"{first}:{ports[0]['serf_wan']}"] if datacenter == "dc2" else [],
                 "leave_on_terminate": False,
                 "transports": {link: choice for link in self.links if is_server or link != "wan"},
             }
             agents.append(self._start_agent(keys, provider))
         network = DirectNetwork(self.reactor) if self.reactor else self.wire.host("user", "10.0.0.4")
         deadline = network.clock.seconds() + PATIENCE_SECONDS / 2
-        for datacenter in ("dc1", "dc2"):
+        for datacenter in datacenters:
             outcome: Any = None
             hint = f". {_TWO_WAYS}" if datacenter == "dc2" and "rpc" not in self.links else ""
             while getattr(outcome, "status", 0) != 200:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
+from twisted.application.service import IService, Service
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.error import CannotListenError, MessageLengthError
 from twisted.internet.interfaces import IAddress, IListeningPort, IProtocol, IProtocolFactory
@@ -26,7 +28,7 @@ _log = Logger()
 
 
 @implementer(INetwork)
-class FramedNetwork:
+class FramedNetwork(Service):
     """
     Adds datagrams to a network that has only connections. Both ends of a connection must use it.
 
@@ -49,6 +51,16 @@ class FramedNetwork:
         self._below = below = context.wrap_network(below)
         self._link = self._link_type(below, context, options)
         self._ports: dict[Address, FramedPort] = {}
+
+    def startService(self) -> Any:
+        """Start the network below, if it is a service, and return its result."""
+        super().startService()
+        return IService(self._below).startService() if IService.providedBy(self._below) else None
+
+    def stopService(self) -> Any:
+        """Stop the network below, if it is a service, and return its result."""
+        super().stopService()
+        return IService(self._below).stopService() if IService.providedBy(self._below) else None
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         """See L{INetwork}: only C{tcp:}."""

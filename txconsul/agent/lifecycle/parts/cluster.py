@@ -10,7 +10,7 @@ from txconsul.agent.doctor.acl_comparison import ServersWithACLs
 from txconsul.agent.doctor.primary_comparison import PrimaryComparison
 from txconsul.agent.joining.server_search import AddressSource
 from txconsul.agent.lifecycle.parts.basic import BasicParts
-from txconsul.agent.links import Links, make_links
+from txconsul.agent.links import Links, has_wan_link, make_links
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.pools.metrics import PoolMetrics
 from txconsul.agent.pools.pools import Pools
@@ -19,6 +19,7 @@ from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
 from txconsul.agent.requests.routing import Routing
 from txconsul.interfaces import ISinglePortNetwork
+from txconsul.providers.network_services import NetworkServices
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.serf.server_members import server_of
 
@@ -45,9 +46,18 @@ class ClusterParts:
         self.tls = _make_tls(basic)
         credentials = None if basic.secured is None else basic.secured.credentials
         wan_servers = WANServers()
+        self.services = NetworkServices(basic.clock)
         unlimited = make_links(
-            configuration, basic.network, self.tls, basic.metrics, wan_servers.server_at, self.gateways_to
+            configuration,
+            basic.network,
+            self.tls,
+            basic.metrics,
+            wan_servers.server_at,
+            self.gateways_to,
+            self.services,
         )
+        wan = (unlimited.wan_gossip, unlimited.wan_calls) if has_wan_link(configuration) else ()
+        self.used_networks = (unlimited.lan, unlimited.rpc, *wan, unlimited.clients)
         self.links = links = Links(*map(basic.network.with_same_limits, unlimited))
         self.single_port: SinglePort | None = None
         if configuration.serf_wan_bind is not None and ISinglePortNetwork.providedBy(unlimited.wan_gossip):
