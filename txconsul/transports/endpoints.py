@@ -69,7 +69,7 @@ class EndpointTransport:
         Return the object whose C{wrap_client} and C{wrap_server} one network uses; by default the plugin itself.
 
         Override it to check options, or to return a new object with the network's state. If that provides C{IService},
-        so does the network. This also validates configurations, so it must open nothing.
+        the agent starts and stops it. This also validates configurations, so it must open nothing.
 
         @raise ValueError: an option is invalid.
         """
