@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, NamedTuple, Protocol
 
 from txconsul.interfaces import IMetricSink, INetwork
 
 if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
     from cryptography.x509 import Certificate
     from OpenSSL.SSL import Connection
     from twisted.internet.interfaces import IOpenSSLClientConnectionCreator
@@ -23,6 +24,19 @@ class ServerName(NamedTuple):
 
     node: str
     datacenter: str
+
+
+@dataclass(frozen=True)
+class AgentIdentity:
+    """
+    What an agent presents to other agents.
+
+    @ivar chain: its certificate, then the intermediates.
+    @ivar private_key: that certificate's key.
+    """
+
+    chain: tuple[Certificate, ...]
+    private_key: PrivateKeyTypes = field(repr=False, compare=False)
 
 
 class MutualTLS(Protocol):
@@ -42,6 +56,15 @@ class MutualTLS(Protocol):
     def serverConnectionForTLS(self, tlsProtocol: object) -> Connection:
         """See L{twisted.internet.interfaces.IOpenSSLServerConnectionCreator}."""
 
+    def verify_peer(self, chain: Sequence[bytes]) -> None:
+        """
+        Check the peer of another TLS library by the present CAs and rules, including the signatures of its chain. That
+        library's handshake must have proven that the peer has the key of the first certificate.
+
+        @param chain: the peer's certificate, then its intermediates, each as DER.
+        @raise ValueError: the peer is refused; the text gives the reason.
+        """
+
 
 class AgentTLS(Protocol):
     """The agent's settings for TLS with other agents. They change while it runs, so ask for each connection."""
@@ -49,6 +72,24 @@ class AgentTLS(Protocol):
     @property
     def certificate(self) -> Certificate | None:
         """The agent's certificate; None if it has none."""
+
+    @property
+    def identity(self) -> AgentIdentity | None:
+        """The agent's certificate chain and key, for other TLS libraries; None until it has them."""
+
+    @property
+    def authorities(self) -> tuple[Certificate, ...]:
+        """
+        The CAs of other agents, on a server also those of other datacenters. They may sign for mesh services too, so
+        each peer must also pass L{MutualTLS.verify_peer}.
+        """
+
+    def listen(self, callback: Callable[[], object]) -> Callable[[], None]:
+        """
+        Call a function whenever the identity, the CAs or the accepted peers may have changed, as by an agent's removal.
+
+        @return: a function that ends these calls.
+        """
 
     def server_name(self, datacenter: str) -> str:
         """The name in the certificates of a datacenter's servers."""

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from OpenSSL import SSL
 
 from tests.agent.configuring import ConfigurationTestCase
+from tests.transports.tls.hosts import refusal
 from txconsul.agent.secure.tls import SecuredTLS
 from txconsul.agent.secure.trust import Trust
 from txconsul.connect import agents_authority as authority
@@ -66,6 +67,10 @@ class HandshakeTests(ConfigurationTestCase):
         return "", server
 
     def calls(self, caller, incoming=None):
+        """Shake hands with the server, whose check without a handshake must give the same results."""
+        for peers in ("servers", "datacenter"):
+            problem, _ = self.handshake(caller.to_server("dc1"), self.server.mutual(peers))
+            self.assertEqual(bool(refusal(self.server, peers, *caller.identity.chain)), bool(problem))
         return self.handshake(caller.to_server("dc1"), incoming or self.server.incoming)
 
     def test_roles(self) -> None:

@@ -35,6 +35,7 @@ DECIDING = (
     "endpoints/mesh/ca.py",
     # The verification of TLS peers.
     "net/tls/certificates.py",
+    "net/tls/chains.py",
     "net/tls/client.py",
     "net/tls/contexts.py",
     "net/tls/names.py",

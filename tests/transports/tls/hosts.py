@@ -8,6 +8,7 @@ from random import Random
 from typing import Any
 
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 from twisted.internet.protocol import DatagramProtocol
 from twisted.logger import formatEvent, globalLogPublisher
 
@@ -31,6 +32,16 @@ def issue(signer: tuple[Any, Any], names: Sequence[str] = (), uri: str = "") -> 
     all_names = [*map(x509.DNSName, names), *([x509.UniformResourceIdentifier(uri)] if uri else [])]
     pem = signing.leaf(x509.SubjectAlternativeName(all_names), key.public_key(), *signer, 7, openssl_time(), 86400)
     return x509.load_pem_x509_certificate(pem.encode()), key
+
+
+def refusal(tls: InternalTLS, peers: Any, *chain: x509.Certificate) -> str:
+    """Return why an agent refuses a chain without a handshake; empty if it accepts it."""
+    mutual = tls.mutual(peers)
+    try:
+        mutual.verify_peer([one.public_bytes(Encoding.DER) for one in chain])
+    except ValueError as error:
+        return str(error)
+    return ""
 
 
 class Host(DatagramProtocol):

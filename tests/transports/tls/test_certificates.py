@@ -11,7 +11,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory
 from tests import slow
 from tests.agent.certificates.issued import CA, CLIENT, FOREIGN_SERVER, MESH, PRETENDER, SERVER, VERIFIED
 from tests.net.tls.issued import STRANGER, authority, certificate_pem
-from tests.transports.tls.hosts import PORT, Host, HostsTestCase, issue
+from tests.transports.tls.hosts import PORT, Host, HostsTestCase, issue, refusal
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls.certificates import TLSUnusable
@@ -45,7 +45,7 @@ class AcceptsAll:
 
 class CertificateTests(HostsTestCase):
     def accepts(self, tls: InternalTLS, certificate: Any, *chain: Any, link: str = "lan") -> bool:
-        """Return whether an agent accepts a certificate, which must be the same in both directions."""
+        """Return whether an agent accepts a certificate, the same in both directions and without a handshake."""
         files = self.files(certificate)
         with open(files["cert_file"], "ab") as file:
             file.writelines(certificate_pem(intermediate) for intermediate, _ in chain)
@@ -54,6 +54,8 @@ class CertificateTests(HostsTestCase):
         peer = self.host(f"10.0.0.{number + 2}", AcceptsAll(InternalTLS(self.configuration(files))))
         is_accepted = self.send(peer, agent)
         self.assertEqual(self.send(agent, peer), is_accepted)
+        presented = [one for one, _ in (certificate, *chain)]
+        self.assertEqual(not refusal(tls, "servers" if link == "wan" else "datacenter", *presented), is_accepted)
         return is_accepted
 
     def with_mesh(self, root: Any = MESH) -> InternalTLS:

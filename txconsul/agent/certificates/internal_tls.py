@@ -24,12 +24,14 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.cluster import TLSProtocol
 from txconsul.door.agent_context import Introduction
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
+from txconsul.net.tls.chains import authority_store
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.curves import curves_problem
 from txconsul.net.tls.names import has_name
 from txconsul.net.tls.transport import Creator
-from txconsul.transports.context import MutualTLS, Peers
+from txconsul.providers.plugin_calls import PluginCaller
+from txconsul.transports.context import AgentIdentity, MutualTLS, Peers
 
 
 class InternalTLS:
@@ -53,6 +55,7 @@ class InternalTLS:
         self._mesh: tuple[crypto.X509, ...] = ()
         self._agents_mesh: tuple[crypto.X509, ...] = ()
         self.is_mutual = False
+        self._listeners: list[Callable[[], object]] = []
         self.prepare(configuration)()
 
     # ---- changes ----
@@ -175,10 +178,14 @@ class InternalTLS:
         )
         self._mutual = self._mutual_settings(verify_names=self.verify_server_hostname)
         self._remote_servers: MutualSettings | None = None
-        self._authorities = crypto.X509Store()
-        self._authorities.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
-        for authority in self._own.trusted:
-            self._authorities.add_cert(authority)
+        self._authorities = authority_store(self._own.trusted, crypto.X509StoreFlags.PARTIAL_CHAIN)
+        self._trusted = self._mutual.trusted("datacenter")
+        self._notify()
+
+    def _notify(self) -> None:
+        for listener in list(self._listeners):
+            if listener in self._listeners:  # an earlier one may have removed it
+                listener()
 
     @property
     def settings(self) -> TLSProtocol:
@@ -253,6 +260,27 @@ class InternalTLS:
             raise ValueError(problem)
         self.is_mutual = True
         return MutualConnections(lambda: self._mutual, peers)
+
+    @property
+    def identity(self) -> AgentIdentity | None:
+        """See L{txconsul.transports.context.AgentTLS.identity}."""
+        own = self._issued if self._issued.chain else self._own
+        return None if own.key is None else AgentIdentity(tuple(one.to_cryptography() for one in own.chain), own.key)
+
+    @property
+    def authorities(self) -> tuple[Certificate, ...]:
+        """See L{txconsul.transports.context.AgentTLS.authorities}."""
+        return tuple(dict.fromkeys(one.to_cryptography() for one in self._trusted))
+
+    def listen(self, callback: Callable[[], object]) -> Callable[[], None]:
+        """See L{txconsul.transports.context.AgentTLS.listen}. An exception's text may have the key, so it is hidden."""
+        listener = partial(PluginCaller("a transport's listener for TLS", callback).attempt, callback, "__call__")
+        self._listeners.append(listener)
+
+        def stop() -> None:
+            self._listeners = [other for other in self._listeners if other is not listener]
+
+        return stop
 
     # ---- the server port ----
 

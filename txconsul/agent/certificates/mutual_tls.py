@@ -8,12 +8,11 @@ certificates has a SPIFFE ID. So that ID decides if there is one, and names coun
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from weakref import WeakSet
 
 from cryptography import x509
-from cryptography.x509.oid import ExtendedKeyUsageOID
 from OpenSSL import SSL, crypto
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IOpenSSLServerConnectionCreator
 from zope.interface import implementer
@@ -21,13 +20,13 @@ from zope.interface import implementer
 from txconsul.connect.certificate_parsing import BadCertificate, extension, uris_of
 from txconsul.connect.spiffe import AgentID, BadSpiffeID, SpiffeID, parse_spiffe_id
 from txconsul.net.tls.certificates import Identity
+from txconsul.net.tls.chains import BOTH_USAGES, NEEDS_BOTH_USAGES, authority_store, verified_chain
 from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.errors import set_untrusted, verify_callback
 from txconsul.transports.context import Peers
 
 #: OpenSSL's verification error for a certificate without the necessary extended key usage.
 _INVALID_PURPOSE = 26
-_BOTH_USAGES = "the extended key usages serverAuth and clientAuth"
 _MESH_URI = re.compile(r"spiffe://[^/]*\.consul(/|$)", re.IGNORECASE)
 
 
@@ -41,8 +40,8 @@ def identity_problem(own: Identity) -> str:
         usages = extension(own.chain[0].to_cryptography(), x509.ExtendedKeyUsage)
     except BadCertificate as error:
         return f"the agent's certificate is invalid: {error}"
-    if usages is not None and not {ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH} <= set(usages):
-        return f"the agent's certificate needs {_BOTH_USAGES}"
+    if usages is not None and not BOTH_USAGES.issubset(usages):
+        return f"the agent's {NEEDS_BOTH_USAGES}"
     return ""
 
 
@@ -85,9 +84,8 @@ class MutualSettings:
     def context(self, peers: Peers) -> SSL.Context:
         """Return the context for both directions. @raise TLSUnusable: there is no certificate."""
         if peers not in self._contexts:
-            mesh_roots = self._mesh_roots if peers == "datacenter" else ()
             context = server_options(
-                self._own._replace(trusted=(*self._own.trusted, *mesh_roots)),
+                self._own._replace(trusted=self.trusted(peers)),
                 verify_incoming=True,
                 protocols=self._protocols,
                 min_version=self._min_version,
@@ -101,6 +99,20 @@ class MutualSettings:
             self._contexts[peers] = context
         return self._contexts[peers]
 
+    def trusted(self, peers: Peers) -> tuple[crypto.X509, ...]:
+        """Return the CAs of these peers."""
+        return self._own.trusted + (self._mesh_roots if peers == "datacenter" else ())
+
+    def verify_peer(self, peers: Peers, presented: Sequence[bytes]) -> None:
+        """Check a peer's certificates without a handshake. @raise ValueError: they are refused."""
+        chain = verified_chain(presented, authority_store(self.trusted(peers), crypto.X509StoreFlags.PARTIAL_CHAIN))
+        try:
+            problem = self._peer_problem(peers, chain[0], not self._agents_cas.isdisjoint(chain))
+        except (BadCertificate, BadSpiffeID) as invalid:
+            problem = f"certificate is invalid: {invalid}"
+        if problem:
+            raise ValueError(problem)
+
     @cached_property
     def _agents_cas(self) -> frozenset[x509.Certificate]:
         return frozenset(authority.to_cryptography() for authority in self._own.trusted)
@@ -112,7 +124,7 @@ class MutualSettings:
         if not good:
             verify_callback(connection, certificate, error, depth, good)
             if error == _INVALID_PURPOSE:
-                set_untrusted(connection, f"certificate needs {_BOTH_USAGES}")
+                set_untrusted(connection, NEEDS_BOTH_USAGES)
             return False
         try:
             parsed = certificate.to_cryptography()
@@ -186,6 +198,9 @@ class MutualConnections:
     def is_ready(self) -> bool:
         """Whether the agent has its certificate."""
         return self._current().is_ready
+
+    def verify_peer(self, chain: Sequence[bytes]) -> None:
+        self._current().verify_peer(self._peers, chain)
 
     def clientConnectionForTLS(self, tlsProtocol: object) -> SSL.Connection:
         return SSL.Connection(self._current().context(self._peers), None)

@@ -7,7 +7,7 @@ never resumed, so no connection avoids that check.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
@@ -23,6 +23,7 @@ from txconsul.agent.secure.trust import NotTrusted, VerifiedPeer
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import ordinary_chain
 from txconsul.net.tls.certificates import certificates, pair
+from txconsul.net.tls.chains import authority_store, verified_chain
 from txconsul.net.tls.contexts import select_protocol
 from txconsul.net.tls.curves import limit_curves
 from txconsul.net.tls.errors import set_untrusted, verify_callback
@@ -71,13 +72,17 @@ class SecuredTLS(InternalTLS):
         super().__init__(configuration)
         self.incoming, self.insecure = self._connections(_Expected()), None
         secured.listen(self._update_options)
+        secured.trust.listen(self._update_options)
 
     def _update_options(self) -> None:
         secured = self._secured
         chain = ordinary_chain(secured.credentials.certificate, secured.credentials.authority)
         own = pair("".join(chain).encode(), secured.file.private_key.encode())
         self._issued = own._replace(trusted=certificates("".join(self._trust.roots).encode()))
+        others = [certificates(root.encode())[0] for roots in self._trust.other_roots.values() for root in roots]
+        self._trusted = (*self._issued.trusted, *others)
         self._contexts.clear()
+        self._notify()
 
     # ---- new connections ----
 
@@ -108,7 +113,7 @@ class SecuredTLS(InternalTLS):
         return self._connections(_Expected(is_server=True), protocols)
 
     def _connections(self, expected: _Expected, protocols: tuple[bytes, ...] = ()) -> _Connections:
-        return _Connections(partial(self._new_connection, expected, protocols))
+        return _Connections(partial(self._new_connection, expected, protocols), partial(self._verify_peer, expected))
 
     def _new_connection(self, expected: _Expected, protocols: tuple[bytes, ...], transport: object) -> SSL.Connection:
         if protocols not in self._contexts:
@@ -131,9 +136,8 @@ class SecuredTLS(InternalTLS):
         store = context.get_cert_store()
         assert store is not None
         store.set_flags(_NO_CHECK_TIME)
-        for roots in (self._trust.roots, *self._trust.other_roots.values()):
-            for root in roots:
-                store.add_cert(certificates(root.encode())[0])
+        for root in self._trusted:
+            store.add_cert(root)
         return context
 
     # ---- the check ----
@@ -174,7 +178,16 @@ class SecuredTLS(InternalTLS):
         presented = self._presented.get(connection)
         if presented is None or not presented.chain:
             raise NotTrusted("it has no certificate")
-        peer, expected = self._trust.verify(presented.chain), presented.expected
+        return self._expected_peer(presented.expected, presented.chain)
+
+    def _verify_peer(self, expected: _Expected, presented: Sequence[bytes]) -> None:
+        try:
+            self._expected_peer(expected, verified_chain(presented, authority_store(self._trusted, _NO_CHECK_TIME)))
+        except NotTrusted as refusal:
+            raise ValueError(str(refusal)) from None
+
+    def _expected_peer(self, expected: _Expected, chain: Sequence[x509.Certificate]) -> VerifiedPeer:
+        peer = self._trust.verify(chain)
         if expected.is_server and not peer.is_server:
             raise NotTrusted("certificate is not that of a server")
         if expected.datacenter not in ("", peer.datacenter):
@@ -200,8 +213,11 @@ class _Connections:
 
     is_ready = True
 
-    def __init__(self, create: Callable[[object], SSL.Connection]) -> None:
-        self._create = create
+    def __init__(self, create: Callable[[object], SSL.Connection], verify: Callable[[Sequence[bytes]], None]) -> None:
+        self._create, self._verify = create, verify
+
+    def verify_peer(self, chain: Sequence[bytes]) -> None:
+        self._verify(chain)
 
     def clientConnectionForTLS(self, tlsProtocol: object) -> SSL.Connection:
         return self._create(tlsProtocol)

@@ -1,0 +1,1 @@
+Transports can use the agent's certificate, and its check of peers, with other TLS libraries.
