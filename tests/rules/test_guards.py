@@ -63,6 +63,7 @@ OPTIONAL = {
     "Watch.verify": "it belongs to the client library, which guards nothing",
     "Wire.paused": "it belongs to the network in memory",
     "context.verify_mode": "it is a number of Python's ssl module",
+    "leaf.is_postponed": "it is a flag, which gets the value of a property",
     "routing.forwarder.has_token": "see Forwarder.has_token",
     "self.context.secure": "it has no default, and the constructor of the context's owner sets it",
     "self.server.context.is_silent": "see DoorContext.is_silent",
