@@ -115,6 +115,7 @@ nav:
           - Overview: docs/extending.md
           - docs/extending/transports.md
           - docs/extending/tunnels.md
+          - docs/extending/other-tls.md
           - docs/extending/stores.md
           - docs/extending/auth-methods.md
           - docs/extending/ca.md
