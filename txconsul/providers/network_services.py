@@ -21,7 +21,7 @@ _log = Logger("txconsul.plugins")
 
 def _log_failed_stop(reason: Failure) -> None:
     if not reason.check(CancelledError):
-        _log.warn("Cannot stop a network: {error}", error=reason.getErrorMessage())
+        _log.warn("Cannot stop a network: {error}", error=reason.value)
 
 
 class NetworkServices:
