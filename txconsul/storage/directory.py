@@ -23,6 +23,7 @@ from twisted.logger import Logger
 
 from txconsul.errors import Corrupt, TxconsulError
 from txconsul.storage.file_system import DiskErrors, Files, replace_file
+from txconsul.system.owners import explain_denial
 
 #: The version of this layout. It increases when older programs would misread a directory.
 FORMAT = 1
@@ -250,4 +251,6 @@ def sync_directory(path: Path) -> None:
 
 
 def _unusable_message(path: Path, error: OSError) -> str:
+    if isinstance(error, PermissionError):
+        return f"data directory: {explain_denial(error.filename or path)}"
     return f"data directory {path}: {error.strerror or error}; the user that runs txconsul must own it"

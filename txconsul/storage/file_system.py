@@ -15,9 +15,16 @@ from typing import BinaryIO, Protocol, runtime_checkable
 
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.system import files as system_files
+from txconsul.system.owners import explain_denial
 
 #: No space: on the device, in the user's quota, under the process's file size limit, or in its table of open files.
 _NO_ROOM = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE})
+
+
+class FileDenied(DiskFailed):
+    """This user may not use a file. A store cannot continue, but nothing is damaged, so nothing may be discarded."""
+
+    text = "a file's permissions do not allow its use"
 
 
 @runtime_checkable
@@ -191,6 +198,13 @@ def disk_error(error: OSError, path: str) -> DiskFull | DiskFailed:
         lacks_descriptor = error.errno in (errno.EMFILE, errno.ENFILE)
         text = "no file descriptor is left: the write was refused, reads go on" if lacks_descriptor else DiskFull.text
         return DiskFull(f"{text} ({path}: {error.strerror})")
+    return disk_failure(error, path)
+
+
+def disk_failure(error: OSError, path: str) -> DiskFailed:
+    """Convert an error after which a file cannot be used."""
+    if isinstance(error, PermissionError):
+        return FileDenied(explain_denial(error.filename or path))
     return DiskFailed(f"{DiskFailed.text}: {path}: {error.strerror or error}")
 
 
@@ -208,5 +222,5 @@ class DiskErrors:
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
         if isinstance(error, OSError):
             if self._is_lost:
-                raise DiskFailed(f"{DiskFailed.text}: {self._path}: {error.strerror or error}") from None
+                raise disk_failure(error, self._path) from None
             raise disk_error(error, self._path) from None

@@ -31,13 +31,22 @@ from zope.interface import implementer
 
 from txconsul.codec import gomsgpack, json
 from txconsul.deprecation import FormerName
-from txconsul.errors import BadRequest, Corrupt, DiskFailed
+from txconsul.errors import BadRequest, Corrupt
 from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.storage.crc64 import CheckedReader, crc64
 from txconsul.storage.disk_thread import Worker
-from txconsul.storage.file_system import DiskErrors, Files, disk_error, sync_found_names, write_all, write_file
+from txconsul.storage.file_system import (
+    DiskErrors,
+    FileDenied,
+    Files,
+    disk_error,
+    disk_failure,
+    sync_found_names,
+    write_all,
+    write_file,
+)
 from txconsul.storage.group_id import GROUP_ID_NAME, encode_group_id
 from txconsul.storage.large_files import WriteQueue
 from txconsul.storage.repairs import Repair, repair_now
@@ -266,6 +275,8 @@ class SnapshotStore:
                     state.close()
                 else:
                     self._meta(id)  # the state of an older snapshot is never read
+            except FileDenied:
+                raise
             except Corrupt as error:
                 term, index, _ = map(int, id.split("-"))
                 if intact is None and not (0 < log.first <= index <= log.last and log.term(index) == term):
@@ -330,7 +341,7 @@ class SnapshotStore:
         except FileNotFoundError:
             raise Corrupt(f"{path}: the file is missing") from None
         except OSError as error:
-            raise DiskFailed(f"{DiskFailed.text}: {path}: {error.strerror}") from None
+            raise disk_failure(error, path) from None
         if id in self._verified and meta.crc is not None:
             return meta, CheckedReader(stream, path, meta.size, meta.crc)  # type: ignore[return-value]
         try:
@@ -427,6 +438,6 @@ class SnapshotStore:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise DiskFailed(f"{DiskFailed.text}: {path}: {error.strerror}") from None
+            raise disk_failure(error, path) from None
 
     written = FormerName("add_complete")

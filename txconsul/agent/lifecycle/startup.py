@@ -31,8 +31,10 @@ from txconsul.interfaces import INetwork
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
+from txconsul.storage.file_system import FileDenied
 from txconsul.system.host import ID_FILES, machine_id
 from txconsul.system.memory import map_large_blocks
+from txconsul.system.owners import chown_command, explain_denial, other_owner
 
 if TYPE_CHECKING:
     from txconsul.agent.lifecycle.pending_agent import PendingAgent, Preparation
@@ -87,6 +89,13 @@ def open_stores(configuration: AgentConfiguration, reactor: IReactor, new_id: Ca
     kv_events = configuration.server and configuration.kv_events.enabled
     if not configuration.data_dir:
         return volatile(reactor, configuration.node_id or new_node_id(), kv_events=kv_events)
+    if owner := other_owner(configuration.data_dir):
+        _log.warn(
+            "The agent runs as root, but its data directory belongs to {owner}, who cannot read the files that root"
+            " writes. Before you start it as {owner} again, stop it and run: {repair}",
+            owner=owner,
+            repair=chown_command(owner, configuration.data_dir),
+        )
     node_id, backend = configuration.node_id, None
     if configuration.is_secured:
         from txconsul.agent.secure.identity import admitted_node_id
@@ -239,7 +248,9 @@ def log_failure(reason: Failure) -> None:
 
 def explain_error(error: BaseException) -> str:
     """The text of an error that ends the agent, with a remedy if there is one."""
-    if not isinstance(error, Corrupt):
+    if isinstance(error, PermissionError) and error.filename:
+        return explain_denial(error.filename)
+    if not isinstance(error, Corrupt) or isinstance(error, FileDenied):
         return str(error)
     return (
         f"{error}. Do not delete the data directory: it may have the only copy of some data. Move it to a safe place."

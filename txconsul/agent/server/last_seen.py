@@ -19,11 +19,13 @@ from twisted.logger import Logger
 
 from txconsul.agent.timers import PeriodicService
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.errors import DiskFailed, TxconsulError, error_text
+from txconsul.errors import TxconsulError, error_text
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job
 from txconsul.storage.directory import replace_text
 from txconsul.storage.disk_thread import Worker
+from txconsul.storage.file_system import disk_failure
+from txconsul.system.owners import explain_denial
 
 #: Seconds between two writes.
 WRITE_SECONDS = 3600.0
@@ -64,7 +66,7 @@ def check_last_seen(configuration: AgentConfiguration, now: float) -> None:
     except FileNotFoundError:  # the first start
         return
     except OSError as error:
-        raise DiskFailed(f"{DiskFailed.text}: {path}: {error.strerror}") from None
+        raise disk_failure(error, str(path)) from None
     age_max = configuration.server_rejoin_age_max
     if last_seen < now - age_max:
         raise AwayTooLong(
@@ -84,6 +86,9 @@ def _read_last_seen(path: Path) -> float:
     modified = path.stat().st_mtime
     try:
         return msgspec.json.decode(path.read_bytes(), type=_Metadata).last_seen_unix
+    except PermissionError:
+        _log.warn("{error}", error=explain_denial(path))
+        return modified
     except (OSError, ValueError, msgspec.MsgspecError) as error:
         _log.warn("{path} is damaged, and is written again: {error}", path=str(path), error=error)
         return modified

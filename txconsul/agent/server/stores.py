@@ -27,7 +27,7 @@ from txconsul.net.interfaces import IReactor
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
-from txconsul.storage.file_system import Files
+from txconsul.storage.file_system import FileDenied, Files
 from txconsul.storage.large_files import ScratchFile
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
@@ -279,6 +279,8 @@ def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | N
     """
     try:
         return load_node_id(directory.node_id)
+    except FileDenied:
+        raise
     except Corrupt as error:
         if not is_configured:
             raise DirectoryRefused(
@@ -302,6 +304,8 @@ def _open_history(directory: DataDirectory, reactor: IReactor) -> SegmentLog:
     path.mkdir(mode=0o700, exist_ok=True)
     try:
         return SegmentLog(str(path), thread)
+    except FileDenied:
+        raise
     except Corrupt as error:
         _log.warn("The history of the keys' changes is damaged, and is deleted: {error}", error=error)
         _delete_history(directory)

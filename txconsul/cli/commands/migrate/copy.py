@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import os
 import shlex
-import shutil
 import stat
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import msgspec
@@ -20,6 +19,7 @@ from txconsul.configuration.protection_file import ProtectionRecord
 from txconsul.net.os_errors import file_error
 from txconsul.system.file_locks import lock_shared
 from txconsul.system.files import sync
+from txconsul.system.owners import as_owner, other_owner
 from txconsul.system.processes import process_with_open_file
 
 assert sys.platform != "win32"
@@ -51,7 +51,8 @@ def run(call: Call) -> None:
       the reverse. It copies the node's ID, its tokens, the gossip keys, and the
       services and checks that were registered over the API, with their modes and
       owners. The Raft data is not copied. OLD is not changed. NEW must be new or
-      empty. Run the command as root or as the agent's user.
+      empty. Run the command as root or as the agent's user. If NEW already belongs
+      to a user other than root, that user gets the files.
 
           $ txconsul migrate copy /var/lib/consul /var/lib/txconsul
     """
@@ -100,7 +101,7 @@ def _validate_new(old: Path, new: Path) -> None:
 
 def _copy(old: Path, new: Path, found: list[str], is_from_group: bool) -> None:
     """
-    Copy these files and folders durably. After an error, remove what was copied.
+    Copy these files and folders durably. If root copies them into the directory of a user, they belong to that user.
 
     @param is_from_group: also record that the server must not found a cluster alone.
     """
@@ -111,6 +112,19 @@ def _copy(old: Path, new: Path, found: list[str], is_from_group: bool) -> None:
         if not stat.S_ISREG(status.st_mode) and not stat.S_ISDIR(status.st_mode):
             raise Failed(f"Nothing was copied: {old / name} is a link or a special file. Put a plain one in its place.")
     new.mkdir(0o700, parents=True, exist_ok=True)
+    has_owner = other_owner(new) is not None
+    with as_owner(old) if has_owner else nullcontext(old) as source:
+        contents = {name: _read(source / name, facts[name]) for name in names if stat.S_ISREG(facts[name].st_mode)}
+    with as_owner(new) as target:
+        if has_owner:
+            owner = target.stat()[stat.ST_UID : stat.ST_GID + 1]
+            facts = {name: os.stat_result((*one[:4], *owner, *one[6:])) for name, one in facts.items()}
+        _write(target, facts, contents, is_from_group)
+
+
+def _write(new: Path, facts: dict[Path, os.stat_result], contents: dict[Path, bytes], is_from_group: bool) -> None:
+    """Create the files and folders with these modes and owners. After an error, remove them."""
+    names = [name for name in facts if name != Path()]
     try:
         if is_from_group:
             _record_group(new / PROTECTION_FILE, facts[Path()])
@@ -118,9 +132,9 @@ def _copy(old: Path, new: Path, found: list[str], is_from_group: bool) -> None:
             if stat.S_ISDIR(facts[name].st_mode):
                 (new / name).mkdir(0o700)
             else:
-                _copy_content(old / name, new / name)
+                _create(new / name, contents[name])
         for name in reversed(facts):
-            _finish(new / name, facts[name])
+            _finish(os.path.join(new, name), facts[name])  # keeps the ".", since as_owner may return a link
     except BaseException:
         with suppress(OSError):
             os.unlink(new / PROTECTION_FILE)
@@ -132,8 +146,7 @@ def _copy(old: Path, new: Path, found: list[str], is_from_group: bool) -> None:
 
 def _record_group(path: Path, directory: os.stat_result) -> None:
     """Write the record durably, as a file that only the owner of the old directory can read."""
-    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-        file.write(msgspec.json.encode(ProtectionRecord(copied_from_group=True)) + b"\n")
+    _create(path, msgspec.json.encode(ProtectionRecord(copied_from_group=True)) + b"\n")
     _finish(path, os.stat_result((0o600, *directory[1:])))
 
 
@@ -145,16 +158,21 @@ def _walk(root: Path, name: Path) -> Iterator[Path]:
             yield from _walk(root, name / child)
 
 
-def _copy_content(source: Path, target: Path) -> None:
-    """Copy a file's content into a new file that only its owner can read."""
-    with (
-        open(os.open(source, os.O_RDONLY | os.O_NOFOLLOW), "rb") as reader,
-        open(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as writer,
-    ):
-        shutil.copyfileobj(reader, writer)
+def _read(path: Path, expected: os.stat_result) -> bytes:
+    """Return a file's content. @raise Failed: it is another file now, as when a link has replaced its folder."""
+    with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+        if not os.path.samestat(os.fstat(file.fileno()), expected):
+            raise Failed(f"Nothing was copied: {path} was replaced meanwhile")
+        return file.read()
 
 
-def _finish(path: Path, original: os.stat_result) -> None:
+def _create(path: Path, content: bytes) -> None:
+    """Create a file that only its owner can read."""
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(content)
+
+
+def _finish(path: str | Path, original: os.stat_result) -> None:
     """Give a file or folder the owner and the mode of its original, and make it durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
     try:

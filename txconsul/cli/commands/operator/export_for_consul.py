@@ -6,12 +6,14 @@ import json
 import os
 import time
 from collections.abc import Iterable
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.env import secured_directory, unreadable
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.net.os_errors import file_error
+from txconsul.system.owners import as_owner
 
 if TYPE_CHECKING:
     from txconsul.agent.secure.agent_file import AgentFile
@@ -188,10 +190,11 @@ def _write(target: str, files: dict[str, str]) -> None:
     try:
         if os.path.exists(target) and os.listdir(target):
             raise Failed(f"{target} is not empty. Name a new directory.")
-        for name, content in files.items():
-            path = os.path.join(target, name)
-            os.makedirs(os.path.dirname(path), 0o700, exist_ok=True)
-            with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-                file.write(os.fsencode(content))
+        with as_owner(Path(target)) as directory:
+            for name, content in files.items():
+                path = os.path.join(directory, name)
+                os.makedirs(os.path.dirname(path), 0o700, exist_ok=True)
+                with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+                    file.write(os.fsencode(content))
     except OSError as error:
         raise Failed(f"Error writing the files: {file_error(error, path)}") from None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command
@@ -12,10 +11,6 @@ from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLA
 from txconsul.cli.tables import table
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
-
-if TYPE_CHECKING:
-    from txconsul.records.raft.log import Configuration
-    from txconsul.storage.directory import DataDirectory
 
 _COLUMNS = ("Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By")
 
@@ -170,65 +165,17 @@ def recover(call: Call) -> None:
     path = call.required_flag("data-dir", "Must specify -data-dir")
     if call.flags["address"] and not call.flags["alone"]:
         raise Failed("-address needs -alone")
-    from txconsul.configuration.own_files import SECURED_AGENT_FILE
-    from txconsul.storage.directory import DataDirectory, load_node_id
+    from pathlib import Path
 
-    directory = DataDirectory(path)
-    if not (directory.path / "format").exists():
-        raise Failed(f"{directory.path} is no data directory of txconsul")
+    from txconsul.cli.commands.operator.raft_recovery import recover_directory
+    from txconsul.configuration.own_files import SECURED_AGENT_FILE
+    from txconsul.system.owners import explain_denial
+
     try:
-        directory.open()
-        try:
-            node_id = load_node_id(directory.node_id) or ""
-            latest = _show_data(call, directory, node_id)
-            if call.flags["alone"]:
-                _write_peers_file(directory, node_id, call.flags["address"], latest)
-        finally:
-            directory.close()
+        recover_directory(call, Path(path).absolute())
+    except PermissionError as error:
+        raise Failed(explain_denial(error.filename or path)) from None
     except TxconsulError as error:
         raise Failed(str(error)) from None
-    is_secured = (directory.path / SECURED_AGENT_FILE).exists()
+    is_secured = Path(path, SECURED_AGENT_FILE).exists()
     call.print(_STEPS.format(_INVITE if is_secured else _JOIN) if call.flags["alone"] else _COMPARE)
-
-
-def _show_data(call: Call, directory: DataDirectory, node_id: str) -> Configuration:
-    """
-    Show how new the data is, and the servers of the Raft configuration.
-
-    @return: that configuration.
-    """
-    from twisted.internet.task import Clock
-
-    from txconsul.agent.server.backends import OpenBackend, find_backend
-    from txconsul.consensus.startup import read_log_and_configuration
-    from txconsul.records.operator.snapshot import SnapshotMeta
-    from txconsul.records.raft.log import Suffrage
-    from txconsul.storage.backend_marker import BUILT_IN, stored_backend
-    from txconsul.storage.disk_thread import Inline
-
-    backend = find_backend(stored_backend(directory) or BUILT_IN, call.flags["backend-option"])
-    stores = OpenBackend(directory, backend, Clock(), lambda name: Inline())
-    try:
-        metas = stores.snapshots.list()
-        log, latest = read_log_and_configuration(stores.log, metas[0] if metas else SnapshotMeta())
-    finally:
-        stores.close()
-    if not log.last:
-        raise Failed(f"The server of {directory.path} has no data: there is nothing to recover")
-    call.print(f"Server {node_id}\nNewest entry: term {log.last_term}, index {log.last}\n")
-    rows = [[server.id, server.address, str(server.suffrage == Suffrage.VOTER).lower()] for server in latest.servers]
-    call.print(table([["ID", "Address", "Voter"], *rows]) + "\n")
-    return latest
-
-
-def _write_peers_file(directory: DataDirectory, node_id: str, address: str, latest: Configuration) -> None:
-    """Write the peers file, which the next start reads."""
-    from txconsul.agent.server.peers_file import PeersFile, PeersFileServer
-
-    address = address or next((server.address for server in latest.servers if server.id == node_id), "")
-    if not address:
-        raise Failed("This server is not in its own Raft configuration. Give its IP:port with -address")
-    try:
-        PeersFile(directory.raft).write([PeersFileServer(node_id, address)])
-    except ValueError as error:
-        raise Failed(str(error)) from None

@@ -1,0 +1,84 @@
+"""Directories of another user: what root's commands write there, and what an agent says about root's files."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import invoke
+from txconsul.agent.lifecycle.startup import explain_error
+from txconsul.agent.server import stores
+from txconsul.agent.server.backends import find_backend
+from txconsul.cli.commands.operator import export_for_consul
+from txconsul.errors import TxconsulError
+from txconsul.records.raft.log import Entry
+from txconsul.storage.backend_marker import BUILT_IN
+from txconsul.storage.directory import DataDirectory, store_node_id
+from txconsul.storage.disk_thread import Inline
+from txconsul.storage.segments import SegmentLog
+from txconsul.system.owners import as_owner
+
+USER = 54321
+
+
+def give(root, user=USER):
+    for path in (root, *root.rglob("*")):
+        os.chown(path, user, user)
+
+
+class OtherOwnerTests(SynchronousTestCase):
+    skip = "only root can act as another user" if os.geteuid() else None
+
+    def setUp(self):
+        self.data = Path(self.mktemp()).absolute()
+        directory = DataDirectory(self.data)
+        directory.open()
+        store_node_id(directory.node_id, "39b6140d-993f-4d8b-96a4-3c78cbb2ee7d")
+        directory.kv_events.mkdir()
+        for folder in (directory.raft, directory.kv_events):
+            log = SegmentLog(str(folder), Inline())
+            log.append([Entry(index=1, term=1, data=b"x")])
+            self.successResultOf(log.sync())
+            self.successResultOf(log.close())
+        directory.close()
+        give(self.data)
+
+    def recover(self, path):
+        return invoke("operator", "raft", "recover", f"-data-dir={path}", "-alone", "-address=127.0.0.1:8300")
+
+    def test_commands(self):
+        """All that a command writes belongs to the owner of the directory."""
+        for user, path, write in (
+            (USER, self.data, self.recover),
+            (USER + 1, self.data.with_name("copy"), lambda to: invoke("migrate", "copy", str(self.data), str(to))),
+            (USER + 1, self.data.with_name("export"), lambda to: export_for_consul._write(str(to), {"data/a": ""})),
+        ):
+            path.mkdir(exist_ok=True)
+            give(path, user)
+            before = set(path.rglob("*"))
+            outcome = write(path)
+            owners = {(new.stat().st_uid, new.stat().st_gid) for new in set(path.rglob("*")) - before}
+            self.assertEqual(owners, {(user, user)}, outcome)
+
+    def test_link(self):
+        """A link does not let the owner change a file of root or of root's group."""
+        target = self.data / "of root"
+        target.write_text("unchanged")
+        target.chmod(0o660)
+        (self.data / "lock").unlink()
+        (self.data / "lock").symlink_to(target.name)
+        self.assertEqual((self.recover(self.data).status, target.read_text()), (1, "unchanged"))
+
+    def test_filesOfRoot(self):
+        """A start names the file, its owner and the user. It neither discards the file nor advises that."""
+        self.patch(stores, "DiskThread", lambda *arguments: Inline())
+        backend = find_backend(BUILT_IN, {})
+        for file in [path for path in self.data.rglob("*") if path.is_file()]:
+            give(file, 0)
+            with as_owner(self.data) as path, self.assertRaises(TxconsulError) as raised:
+                stores.on_disk(str(path), Clock(), "", backend, new_id=str, kv_events=True)
+            self.assertRegex(explain_error(raised.exception), f"{file.name}: .* to root .* as {USER}.* or chmod$")
+            give(file)

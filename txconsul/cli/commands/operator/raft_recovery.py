@@ -1,0 +1,73 @@
+"""
+The work of C{txconsul operator raft recover} in a data directory.
+
+All modules are imported first, because the directory's owner may be unable to read them.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from twisted.internet.task import Clock
+
+from txconsul.agent.server.backends import Backend, OpenBackend, find_backend
+from txconsul.agent.server.peers_file import PeersFile, PeersFileServer
+from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.tables import table
+from txconsul.consensus.startup import read_log_and_configuration
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import Configuration, Suffrage
+from txconsul.storage.backend_marker import BUILT_IN, stored_backend
+from txconsul.storage.directory import DataDirectory, load_node_id
+from txconsul.storage.disk_thread import Inline
+from txconsul.system.owners import as_owner
+
+
+def recover_directory(call: Call, path: Path) -> None:
+    """Show a server's data, and write its peers file for C{-alone}. Root does that as the directory's owner."""
+    with as_owner(path) as reachable:
+        if not (reachable / "format").exists():
+            raise Failed(f"{path} is no data directory of txconsul")
+        name = stored_backend(DataDirectory(reachable)) or BUILT_IN
+    backend = find_backend(name, call.flags["backend-option"])  # it imports plugins
+    with as_owner(path) as reachable:
+        directory = DataDirectory(reachable)
+        directory.open()
+        try:
+            node_id = load_node_id(directory.node_id) or ""
+            latest = _show_data(call, directory, backend, node_id)
+            if call.flags["alone"]:
+                _write_peers_file(directory, node_id, call.flags["address"], latest)
+        finally:
+            directory.close()
+
+
+def _show_data(call: Call, directory: DataDirectory, backend: Backend, node_id: str) -> Configuration:
+    """
+    Show how new the data is, and the servers of the Raft configuration.
+
+    @return: that configuration.
+    """
+    stores = OpenBackend(directory, backend, Clock(), lambda name: Inline())
+    try:
+        metas = stores.snapshots.list()
+        log, latest = read_log_and_configuration(stores.log, metas[0] if metas else SnapshotMeta())
+    finally:
+        stores.close()
+    if not log.last:
+        raise Failed(f"The server of {directory.path} has no data: there is nothing to recover")
+    call.print(f"Server {node_id}\nNewest entry: term {log.last_term}, index {log.last}\n")
+    rows = [[server.id, server.address, str(server.suffrage == Suffrage.VOTER).lower()] for server in latest.servers]
+    call.print(table([["ID", "Address", "Voter"], *rows]) + "\n")
+    return latest
+
+
+def _write_peers_file(directory: DataDirectory, node_id: str, address: str, latest: Configuration) -> None:
+    """Write the peers file, which the next start reads."""
+    address = address or next((server.address for server in latest.servers if server.id == node_id), "")
+    if not address:
+        raise Failed("This server is not in its own Raft configuration. Give its IP:port with -address")
+    try:
+        PeersFile(directory.raft).write([PeersFileServer(node_id, address)])
+    except ValueError as error:
+        raise Failed(str(error)) from None
