@@ -6,9 +6,13 @@ import gc
 from collections.abc import Callable
 from typing import Any
 
+from twisted.internet.defer import fail
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+import twisted
 from tests import slow
+from txconsul.agent import garbage_collector
 from txconsul.agent.garbage_collector import (
     BLOCKS,
     COUNTED_MAX,
@@ -88,6 +92,27 @@ class FreezerTests(SynchronousTestCase):
         configure_collector(self.freezer)
         self.assertEqual(gc.get_threshold(), THRESHOLDS)
         self.assertGreater(gc.get_freeze_count(), 0)
+
+
+class OtherTwistedTests(SynchronousTestCase):
+    def test_publicAPI(self) -> None:
+        """With a changed or newer Twisted, a failure still exchanges its traceback for text."""
+        for change in (
+            (garbage_collector, "defer", object()),
+            (twisted, "__version__", "99.1.0"),
+        ):
+            try:
+                raise KeyError
+            except KeyError:
+                failure = Failure()
+            frames, failed = len(failure.frames), fail(ValueError())
+            remembered: dict[int, object] = {}
+            self.patch(garbage_collector, "_debug_infos", remembered)
+            patch = self.patch(*change)
+            garbage_collector.release_failures()
+            patch.restore()
+            self.failureResultOf(failed)
+            self.assertEqual((failure.tb, len(failure.frames), remembered), (None, frames, {}), change)
 
 
 class CyclesTests(SynchronousTestCase):

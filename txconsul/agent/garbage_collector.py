@@ -11,13 +11,14 @@ import gc
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from weakref import WeakValueDictionary
 
-from twisted.internet.defer import DebugInfo
+from twisted.internet import defer
 from twisted.python.failure import Failure
 
 from txconsul.errors import drop_frames
+from txconsul.system.private_names import is_tested
 
 #: The thresholds of C{gc.set_threshold}. With Python's default of 700, a server with 256 clients spends a quarter of
 #: the CPU time of a write on collections.
@@ -34,7 +35,7 @@ UNFROZEN_MAX = 15_000
 COUNTED_MAX = 10 * UNFROZEN_MAX
 
 #: The objects in which Deferreds keep their unhandled errors, by ID. The collector cannot list them once frozen.
-_debug_infos: WeakValueDictionary[int, DebugInfo] = WeakValueDictionary()
+_debug_infos: WeakValueDictionary[int, defer.DebugInfo] = WeakValueDictionary()
 
 
 def freeze() -> None:
@@ -48,20 +49,37 @@ def freeze() -> None:
     gc.freeze()
 
 
+def _has_known_internals() -> bool:
+    """Return whether Twisted is a tested release, with C{DebugInfo} and with frames that can be set."""
+    frames = getattr(Failure, "frames", None)
+    is_read_only = isinstance(frames, property) and frames.fset is None
+    return is_tested("Twisted") and hasattr(getattr(defer, "DebugInfo", None), "failResult") and not is_read_only
+
+
 def release_failures() -> None:
     """
     Replace the tracebacks of all failures that are not frozen by their text, which ends their reference cycles.
     Remember the Deferreds that have failed, for L{failed_deferreds}.
+
+    With a Twisted that was not tested, only its public API is used, and no Deferred is remembered.
     """
-    for found in gc.get_referrers(Failure, DebugInfo):
-        if type(found) is DebugInfo:
+    if not _has_known_internals():
+        for found in gc.get_referrers(Failure):
+            if type(found) is Failure:
+                with suppress(AttributeError):  # another thread may be creating it
+                    found.cleanFailure()
+                    if isinstance(found.value, BaseException):
+                        drop_frames(found.value)
+        return
+    for found in gc.get_referrers(Failure, defer.DebugInfo):
+        if type(found) is defer.DebugInfo:
             _debug_infos[id(found)] = found
         elif type(found) is Failure and hasattr(found, "tb"):  # another thread may be creating it
             found.frames = found.frames
             drop_frames(found)
 
 
-def failed_deferreds() -> Iterator[tuple[DebugInfo, Failure]]:
+def failed_deferreds() -> Iterator[tuple[defer.DebugInfo, Failure]]:
     """Yield the errors that L{release_failures} has seen in Deferreds, and that no errback has handled since."""
     for reference in _debug_infos.valuerefs():
         if (info := reference()) is not None and info.failResult is not None:
