@@ -182,19 +182,28 @@ class InstanceTests(UvicornTestCase):
             worker.kill()
 
     def test_workers(self):
-        """All workers are one native instance with the flags' fields. It is deregistered at the end."""
+        """All workers are one native instance with the flags' fields. It outlasts them, and ends with their parent."""
         cluster = self.cluster
         cluster.allow("shop", "web")
         flags = ("-id=web-blue", "-tag=blue", "-meta=version=2")
         patient = f"--timeout-worker-healthcheck={DEADLINE_SECONDS:.0f}"
-        address, process = start_uvicorn(cluster, "web", ECHO, "--workers=2", patient, flags=flags)
+        (self.directory / "main.py").write_text("from tests.mesh.web_apps import echo as app\n")
+        options = "--workers=2", "--limit-max-requests=1", f"--app-dir={self.directory}", patient
+        address, process = start_uvicorn(cluster, "web", "main:app", *options, flags=flags)
         self.addCleanup(self.stop_with_workers, process)
         process.wait_for("Application startup complete", times=2)
         instance = wait_for_instance(cluster, "web", address)
         fields = instance["ID"], instance["Tags"], instance["Meta"]["version"], instance["Connect"]["Native"]
         self.assertEqual(fields, ("web-blue", ["blue"], "2", True))
         self.assertEqual([*cluster.agent.call("GET", "/v1/agent/services")], ["web-blue"])
-        self.assertEventually(lambda: self.caller(cluster).request(address, "GET /").status, 200)
+        (self.directory / "main.py").write_text("import os\nos._exit(1)\n")
+        for ended in (1, 2):
+            self.caller(cluster).request(address, "GET /")
+            process.wait_for("Finished server process", times=ended)
+        cluster.agent.call("PUT", "/v1/agent/check/fail/service:web-blue")
+        self.assertEventually(
+            lambda: cluster.agent.call("GET", "/v1/agent/checks")["service:web-blue"]["Status"], "passing"
+        )
         process.signal(signal.SIGTERM)
         process.wait()
         self.assertEqual(cluster.agent.call("GET", "/v1/agent/services"), {})

@@ -126,8 +126,7 @@ class Registration(Block[Mode]):
         if self._deregistering is not None and self._deregistering.runtime is runtime:
             await self._deregistering  # or it could remove what is registered now
         if not self._is_simulated():
-            place = [self._definition.get(field) for field in ("ID", "Address", "Port", "Ports")]
-            self._workers = WorkerLock(json.dumps([self._connection.first_address, *place]))
+            self._workers = self._new_lock()
         pause = self._interval
         try:
             await self._join_workers()
@@ -173,6 +172,10 @@ class Registration(Block[Mode]):
         from txconsul.net.memory import MemoryNetwork
 
         return isinstance(self._connection.network, MemoryNetwork)
+
+    def _new_lock(self) -> WorkerLock:
+        place = [self._definition.get(field) for field in ("ID", "Address", "Port", "Ports")]
+        return WorkerLock(json.dumps([self._connection.first_address, *place]))
 
     async def _join_workers(self) -> None:
         for _ in range(_JOIN_ATTEMPTS):

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import socket
 from typing import Any
 
 from txconsul.client.operations import Asynchronous
 from txconsul.client.registration import Registration
+from txconsul.client.web.parent_registration import WORKER_ENDS, WORKER_SERVES, tell_parent
 from txconsul.codec.apipath import api_path
 from txconsul.language.host_port import join_address
 
@@ -16,9 +18,19 @@ _CHECK = {"Name": "The application responds", "Interval": "5s", "Timeout": "5s"}
 class CheckedRegistration(Registration[Asynchronous]):
     """Has an HTTP check for a port and a path at the instance's address, unless the path is empty."""
 
-    def __init__(self, port: int, path: str, *arguments: Any) -> None:
+    def __init__(self, port: int, path: str, to_parent: socket.socket | None, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._port, self._path, self._http_check_id = port, path, f"{self._check_id}:exposed"
+        self._to_parent = to_parent
+
+    async def _open(self) -> None:
+        tell_parent(self._to_parent, WORKER_SERVES)
+        await super()._open()
+
+    async def _close(self) -> None:
+        if self._renewing is not None:  # the agent has not refused the instance
+            tell_parent(self._to_parent, WORKER_ENDS)
+        await super()._close()
 
     async def _renew(self) -> None:
         """Register again after a failure: a step of the registration may be missing, or the node's address new."""

@@ -108,18 +108,23 @@ class MeshListener(ssl.SSLContext):
 
         By default it waits for the caller's close_notify, and drops the rest of a response after 30 seconds. uvicorn
         passes no options to C{create_server}, so that method is wrapped. Call this before L{present_context}.
+
+        The host C{::} then includes IPv4, which the node's address usually is.
         """
-        if isinstance(loop, BaseProactorEventLoop):
-            return  # without the wait, this loop of Windows would drop what TLS has buffered
+        must_wait = isinstance(loop, BaseProactorEventLoop)  # this loop of Windows would drop what TLS has buffered
         create_server = loop.create_server
 
         def create_with_options(*args: Any, **options: Any) -> Any:
-            if options.get("ssl") is self:
+            if options.get("ssl") is self and options.get("host") == "::":
+                options["host"] = ["::", "0.0.0.0"]
+            if options.get("ssl") is self and not must_wait:
                 # uvicorn also makes a server for a worker that is stopped before it has a certificate.
                 options.update(ssl_shutdown_timeout=inf, start_serving=self._present is not None)
             return create_server(*args, **options)
 
-        loop.create_server, self.sslobject_class = create_with_options, _PromptlyClosingTLS
+        loop.create_server = create_with_options
+        if not must_wait:
+            self.sslobject_class = _PromptlyClosingTLS
 
     def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
         """Begin a handshake. The event loop calls this."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import socket
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
@@ -37,6 +38,7 @@ class NativeService:
         self,
         host: str,
         port: int,
+        to_parent: socket.socket | None,
         *,
         service: str,
         address: str,
@@ -49,7 +51,7 @@ class NativeService:
         """Make the parts for a server at a host and a port. See L{NativeInstance} and L{MeshListener} for the rest."""
         self.client = Client(idle_max=0)
         connection = self.client._connection
-        checked = partial(CheckedRegistration, expose_port, check)
+        checked = partial(CheckedRegistration, expose_port, check, to_parent)
         self.instance = NativeInstance(
             connection, service, host, port, address=address, drain=0, ttl=TTL, make_registration=checked, **fields
         )

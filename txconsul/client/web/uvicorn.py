@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import socket
 import sys
+import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -24,7 +26,11 @@ try:
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("this needs uvicorn: pip install 'uvicorn>=0.47'", name="uvicorn") from error
 
+from txconsul.client import BlockingClient
+from txconsul.client.mesh.native_instance import NativeInstance
+from txconsul.client.web.asgi import DEREGISTER_SECONDS
 from txconsul.client.web.exposure import CannotExpose, Exposure, open_exposure
+from txconsul.client.web.parent_registration import PARENT_STOPS, ParentRegistration, tell_parent
 from txconsul.errors import TxconsulError
 
 __all__ = ["CannotExpose", "UnsafeServer", "run"]
@@ -73,12 +79,14 @@ def run(
         raise ValueError("service must be the name of a service")
     _require("ssl_context_factory" in _CONFIG_PARAMETERS, "ssl_context_factory, which came with 0.47")
     _require("Config" in _main.run.__code__.co_names, "Config in its function run")
+    _require(hasattr(getattr(_main, "Multiprocess", None), "terminate_all"), "Multiprocess.terminate_all")
     _check_options(options)
     instance = {"service": service, "address": address, "id": id, "tags": [*tags], "meta": dict(meta or {})}
     host, port = (options.get(name, _CONFIG_PARAMETERS[name].default) for name in ("host", "port"))
     with (
         open_exposure(host, expose_port, [*expose, check] if check else [*expose], mesh_port=port) as exposure,
         _replaced("Config", partial(_MeshConfig, {**instance, "expose_port": expose_port, "check": check}, exposure)),
+        _replaced("Multiprocess", _keeping_registered(_main.Multiprocess, instance)),
     ):
         uvicorn.run(app, **{"proxy_headers": False, **options, "ssl_context_factory": _listener_of})
 
@@ -133,6 +141,7 @@ class _MeshConfig(uvicorn.Config):
     def __init__(self, instance: Mapping[str, Any], exposure: Exposure | None, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self._instance, self._exposure = instance, exposure
+        self.to_parent: socket.socket | None = None
 
     def load(self) -> None:
         """Load the application, and put the checks of the mesh before it."""
@@ -147,7 +156,12 @@ class _MeshConfig(uvicorn.Config):
         if speaks_http2:
             self.http, self.http2 = "zttp", True
         native = NativeService(
-            self.host, self.port, speaks_http2=speaks_http2, offers_http2=asks_for_http2, **self._instance
+            self.host,
+            self.port,
+            self.to_parent,
+            speaks_http2=speaks_http2,
+            offers_http2=asks_for_http2,
+            **self._instance,
         )
         self.listener = native.listener
         has_lifespan = self.lifespan != "off"
@@ -172,6 +186,31 @@ class _MeshConfig(uvicorn.Config):
             adapter = _wsgi_adapter(self.loaded_app)
             return type(adapter)(adapter.app)
         return self.loaded_app.app if self.proxy_headers else self.loaded_app
+
+
+def _keeping_registered(supervisor: Any, instance: Mapping[str, Any]) -> Any:
+    """Return a subclass of the workers' supervisor that keeps the instance registered until it stops them all."""
+
+    class _Parent(supervisor):  # type: ignore[misc]
+        def run(self) -> None:
+            client, config = BlockingClient(timeout=DEREGISTER_SECONDS, idle_max=0), self.config
+            shared = NativeInstance(client._connection, host=config.host, port=config.port, **instance).registration
+            registration = ParentRegistration(client, shared.id, shared._new_lock())
+            receiver, config.to_parent = socket.socketpair()
+            holding = threading.Thread(target=registration.hold, args=[receiver], daemon=True)
+            with receiver, config.to_parent:
+                holding.start()
+                try:
+                    super().run()
+                finally:
+                    tell_parent(config.to_parent, PARENT_STOPS)
+                    holding.join()
+
+        def terminate_all(self) -> None:
+            tell_parent(self.config.to_parent, PARENT_STOPS)
+            super().terminate_all()
+
+    return _Parent
 
 
 def _check_protocols(http: Any, websockets: Any) -> None:

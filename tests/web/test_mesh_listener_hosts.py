@@ -1,0 +1,19 @@
+"""The addresses at which a single worker listens."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.client.web.mesh_listener import MeshListener
+
+
+class HostTests(SynchronousTestCase):
+    def test_wildcard(self):
+        """Only the mesh's server at all IPv6 addresses gets those of IPv4 too."""
+        listener = MeshListener(None, speaks_http2=False, offers_http2=False)
+        listener.prepare(loop := SimpleNamespace(create_server=lambda host, **options: host))
+        servers = ("::", listener), ("::1", listener), ("::", None)
+        hosts = [loop.create_server(host=host, ssl=context) for host, context in servers]
+        self.assertEqual(hosts, [["::", "0.0.0.0"], "::1", "::"])
