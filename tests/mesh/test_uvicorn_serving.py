@@ -88,6 +88,22 @@ class ConnectionTests(MeshTestCase):
     def test_uvloop(self):
         self.check_server(f"--loop={APPS}:uvloop_loop", "--http=httptools", "--ws=websockets-sansio")
 
+    def test_lateHandshake(self):
+        """A connection whose handshake ends after the port is closed does not keep the worker from ending."""
+        self.cluster.allow("shop", "web")
+        self.address, process = start_uvicorn(self.cluster, "web", f"{APPS}:careless", "--limit-max-requests=1")
+        wait_for_instance(self.cluster, "web", self.address)
+        self.caller = RawCaller(self.cluster, "shop")
+        self.addCleanup(self.caller.close)
+        with self.address.connect() as late, self.connect() as busy:
+            busy.sendall(b"POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 1\r\n\r\n")
+            self.caller.request(self.address, "GET /")
+            process.wait_for("Waiting for connections to close")
+            with self.caller.context.wrap_socket(late) as secured:
+                self.assertEqual(secured.recv(1), b"")
+        self.assertEqual(process.wait(), 0)
+        self.assertNotIn("Traceback", process.output)
+
 
 class StartupTests(MeshTestCase):
     def test_withoutCertificate(self):

@@ -101,6 +101,7 @@ class MeshListener(ssl.SSLContext):
         self._present: tuple[MeshCredentials, ssl.SSLContext] | None = None
         self._warned: set[str] = set()
         self._warned_since = 0.0
+        self._server: asyncio.Server | None = None
 
     def prepare(self, loop: Any) -> None:
         """
@@ -114,17 +115,24 @@ class MeshListener(ssl.SSLContext):
         must_wait = isinstance(loop, BaseProactorEventLoop)  # this loop of Windows would drop what TLS has buffered
         create_server = loop.create_server
 
-        def create_with_options(*args: Any, **options: Any) -> Any:
-            if options.get("ssl") is self and options.get("host") == "::":
+        async def create_with_options(*args: Any, **options: Any) -> Any:
+            if options.get("ssl") is not self:
+                return await create_server(*args, **options)
+            if options.get("host") == "::":
                 options["host"] = ["::", "0.0.0.0"]
-            if options.get("ssl") is self and not must_wait:
+            if not must_wait:
                 # uvicorn also makes a server for a worker that is stopped before it has a certificate.
                 options.update(ssl_shutdown_timeout=inf, start_serving=self._present is not None)
-            return create_server(*args, **options)
+            self._server = await create_server(*args, **options)
+            return self._server
 
         loop.create_server = create_with_options
         if not must_wait:
             self.sslobject_class = _PromptlyClosingTLS
+
+    def is_closed(self) -> bool:
+        """Return whether the server has stopped accepting connections. Handshakes may still end after that."""
+        return self._server is not None and not self._server.is_serving()
 
     def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
         """Begin a handshake. The event loop calls this."""

@@ -13,7 +13,7 @@ import socket
 import sys
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
@@ -40,6 +40,8 @@ _REFUSED = (
     *("ssl_certfile", "ssl_keyfile", "ssl_keyfile_password", "ssl_ca_certs", "ssl_cert_reqs", "ssl_ciphers"),
     *("ssl_version", "ssl_context_factory", "uds", "fd"),
 )
+#: The seconds for which a connection takes requests if its handshake ends while the worker stops.
+_LATE_SECONDS = 1.0
 #: The module; the attribute C{uvicorn.main} is its command.
 _main = import_module("uvicorn.main")
 _CONFIG_PARAMETERS = inspect.signature(uvicorn.Config.__init__).parameters
@@ -206,6 +208,14 @@ def _keeping_registered(supervisor: Any, instance: Mapping[str, Any]) -> Any:
                     tell_parent(config.to_parent, PARENT_STOPS)
                     holding.join()
 
+        def keep_subprocess_alive(self) -> None:
+            """Close our copy of each worker's pipe. Otherwise a ping to one that just ends waits for its timeout."""
+            with suppress(AttributeError):
+                for process in self.processes:
+                    process.child_conn.close()
+            with suppress(EOFError, ConnectionError):  # the next call replaces that worker
+                super().keep_subprocess_alive()
+
         def terminate_all(self) -> None:
             tell_parent(self.config.to_parent, PARENT_STOPS)
             super().terminate_all()
@@ -231,6 +241,12 @@ def _wsgi_adapter(app: Any) -> Any:
     return app
 
 
+def _shut_down(transport: Any) -> None:
+    """End a connection after its response. uvicorn asks only those that it knew at its stop, but waits for all."""
+    if not transport.is_closing():
+        transport.get_protocol().shutdown()
+
+
 def _verifying(protocol: Any) -> Any:
     """Return a subclass of a protocol that gives each request the connection by which it has come."""
     from txconsul.client.web.guarded_app import CONNECTION_KEY
@@ -240,6 +256,7 @@ def _verifying(protocol: Any) -> Any:
         def __init__(self, config: _MeshConfig, server_state: Any, app_state: dict[str, Any], **more: Any) -> None:
             connection = MeshConnection()
             super().__init__(config, server_state, {**app_state, CONNECTION_KEY: connection}, **more)
+            self._is_late = config.listener.is_closed
             self._accept = lambda transport: config.listener.accept(
                 connection, transport, len(server_state.connections)
             )
@@ -247,6 +264,8 @@ def _verifying(protocol: Any) -> Any:
         def connection_made(self, transport: asyncio.Transport) -> None:
             self._accept(transport)
             super().connection_made(transport)
+            if self._is_late():
+                asyncio.get_running_loop().call_later(_LATE_SECONDS, _shut_down, transport)
 
         def on_headers_complete(self) -> None:
             """Copy the headers, to whose list httptools also adds the trailers. Only that parser calls this."""
