@@ -14,7 +14,7 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests import slow
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.configuration import agent_flags, load
+from txconsul.configuration import AgentConfiguration, ConfigurationError, agent_flags, load
 
 ROOT = Path(__file__).resolve().parent.parent
 CONTRIB = ROOT / "contrib"
@@ -30,6 +30,27 @@ PROGRAMS = {
 def documents(name: str) -> list[Any]:
     """The documents of a YAML file in C{contrib/}."""
     return list(yaml.safe_load_all((CONTRIB / name).read_text()))
+
+
+class InstalledConfigurationTests(SynchronousTestCase):
+    """The C{agent.hcl} of a new installation. The stage C{installed} runs the script itself."""
+
+    def load(self, *uncommented: str) -> AgentConfiguration:
+        """Load the file for an empty data directory, with some settings of its comments."""
+        text = (CONTRIB / "agent.hcl").read_text().replace("/var/lib/txconsul", Path(self.mktemp()).as_posix())
+        for name in uncommented:
+            text = text.replace(f"# {name} =", f"{name} =")
+        return load(agent_flags([f"-hcl={text}", "-bind=127.0.0.1"]))
+
+    def test_unedited(self) -> None:
+        """It is refused, also for a server, with the error that the script expects."""
+        (expected,) = re.findall(r'output != \*"(.*)"\*', (CONTRIB / "install").read_text())
+        for names in ((), ("server",)):
+            self.assertIn(expected, str(self.assertRaises(ConfigurationError, self.load, *names)))
+
+    def test_firstServer(self) -> None:
+        """Its comments have the settings of a secured cluster's first server."""
+        self.assertTrue(self.load("server", "secure").is_secured)
 
 
 class LoginTests(SynchronousTestCase):

@@ -305,7 +305,7 @@ class AuditTests(TestCase):
         section = page.read_text()
         settings, event = re.findall(r"```(?:hcl|json)\n(.*?)```", section, re.DOTALL)
         path = Path(self.mktemp()).resolve()
-        text = settings.replace("/var/log/consul/audit.json", str(path))
+        text = settings.replace("/var/log/txconsul/audit.json", str(path))
         configuration = decode(hcl.parse(text), json=False).values
         token = "4a8f2c11-7d3e-4b6a-9c55-0e1f2a3b4c5d"
         configuration["acl"] = {"enabled": True, "tokens": {"initial_management": token}}
