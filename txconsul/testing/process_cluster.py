@@ -179,6 +179,8 @@ class ProcessCluster:
         self._datacenter_count = datacenters
         self._counts = {"server": servers, "client": clients}
         self._configuration = dict(configuration or {})
+        transports = self._configuration.get("transports")
+        self._can_cut = not (isinstance(transports, Mapping) and "wan" in transports)
         self._progress = progress
         self._resources = ExitStack()
         self.agents: dict[str, ProcessAgent] = {}
@@ -247,6 +249,8 @@ class ProcessCluster:
 
     def cut(self, one: str, other: str) -> None:
         """Cut the link between the servers of two datacenters, in both directions."""
+        if not self._can_cut:
+            raise ClusterError("A cut needs the cluster's own transport, but the configuration sets transports.wan.")
         if one == other:
             raise ClusterError("A cut needs two different datacenters.")
         for path in self._cut_files(one, other) + self._cut_files(other, one):
@@ -317,7 +321,7 @@ class ProcessCluster:
             "bind_addr": HOST,
             "client_addr": HOST,
             "ports": {port: self._free_port() for port in ports},
-            "transports": {"wan": f"cut directory=cuts/{datacenter}"} if is_server else {},
+            "transports": {"wan": f"cut directory=cuts/{datacenter}"} if is_server and self._can_cut else {},
             "ui_config": {"enabled": True},
         }
 

@@ -1,0 +1,21 @@
+"""The settings of a cluster of processes, without starting it."""
+
+from pathlib import Path
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.testing import ClusterError, ProcessCluster
+
+
+class OwnTransportTests(SynchronousTestCase):
+    def setUp(self):
+        self.cluster = ProcessCluster(configuration={"transports": {"wan": "tls"}})
+
+    def test_notReplaced(self):
+        self.cluster.supervisor = SimpleNamespace(directory=Path())
+        self.patch(self.cluster, "_free_port", lambda: 0)
+        self.assertEqual(self.cluster._settings("dc1-server1", "dc1", True)["transports"], {})
+
+    def test_cutIsRefused(self):
+        self.assertIn("transports.wan", str(self.assertRaises(ClusterError, self.cluster.cut, "dc1", "dc2")))
