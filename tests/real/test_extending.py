@@ -24,7 +24,7 @@ def files_of(page: Path) -> dict[str, str]:
 
 class ExamplesTests(SynchronousTestCase):
     def test_pagesPassTheirTests(self) -> None:
-        """Each page has a test, which its example passes. They share one process, to save time."""
+        """Each page with an example has a test, which that passes. They share one process, to save time."""
         if shutil.which("openssl") is None:
             raise SkipTest("needs openssl")
         directory = Path(self.mktemp()).absolute()
@@ -37,7 +37,7 @@ class ExamplesTests(SynchronousTestCase):
             for command in re.findall(r"^\$ (openssl req .*)", page.read_text(), re.MULTILINE):
                 subprocess.run(command, shell=True, cwd=directory, check=True, capture_output=True)
             tests = [Path(name).stem for name in files if name.startswith("test_")]
-            self.assertTrue(tests, f"{page.name} has no test")
+            self.assertTrue(tests or not examples(page.stem), f"{page.name} has no test")
             modules += tests
         path = os.pathsep.join(map(str, (ROOT, ROOT / "examples" / "txconsul-example")))
         result = subprocess.run(
