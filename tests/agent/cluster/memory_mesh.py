@@ -36,6 +36,9 @@ def named_sources(listener: Any) -> list[str]:
 class MeshTestCase(SynchronousTestCase):
     """A server, and a client agent with the proxies."""
 
+    #: The agent that gets the requests and the streams.
+    agent_of_proxies = "client1"
+
     def start(
         self, datacenters: tuple[str, ...] = ("dc1",), cache_disk: CacheDisk | None = None, **configuration: Any
     ) -> None:
@@ -56,8 +59,8 @@ class MeshTestCase(SynchronousTestCase):
         self.addCleanup(globalLogPublisher.removeObserver, observe)
 
     def ask(self, method: str, path: str, body: Any = b"", status: int = 200) -> Any:
-        """Send a request to the client agent, with the management token."""
-        response = self.cluster["client1"].ask(method, f"/v1/{path}", body, {"X-Consul-Token": SECRET})
+        """Send a request to the agent of the proxies, with the management token."""
+        response = self.cluster[self.agent_of_proxies].ask(method, f"/v1/{path}", body, {"X-Consul-Token": SECRET})
         self.assertEqual(response.status, status, response.body)
         return response
 
@@ -95,7 +98,7 @@ class MeshTestCase(SynchronousTestCase):
         call = SingleCall(PATH, "agent", calling.begin, [("x-consul-token", token)] if token else [])
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
-        self.cluster.client.connect(f"tcp:{self.cluster['client1'].address}:8502", factory)
+        self.cluster.client.connect(f"tcp:{self.cluster[self.agent_of_proxies].address}:8502", factory)
         self.cluster.advance(4)
         self.calls.append(call)
         return calling.envoy, call

@@ -102,7 +102,7 @@ def known_instances(
     queries: Queries, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
 ) -> Instances | None:
     """Like L{service_instances}, but None while they are unknown."""
-    options = QueryOptions(filter=subset.filter)
+    options = QueryOptions(filter=subset.mesh_filter() if connect else subset.filter)
     request = ServiceSpecificRequest(datacenter=datacenter, service_name=name, connect=connect, options=options)
     nodes = queries.read(f"the instances of {name} in {datacenter}", reads.health_service_nodes, request)
     if nodes is None:

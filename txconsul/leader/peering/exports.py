@@ -180,7 +180,7 @@ def _has_healthy_instance(store: Store, target: DiscoveryTarget) -> bool:
     if not target.subset.filter:
         return next(healthy, None) is not None
     try:
-        subset = filter_for(target.subset.filter, CheckServiceNode)
+        subset = filter_for(target.subset.mesh_filter(), CheckServiceNode)
         return any(subset.select_in_groups(([instance] for instance in healthy), lambda instance: instance))
     except TxconsulError:
         return False

@@ -33,6 +33,11 @@ class ServiceResolverSubset(Record, frozen=True):
     filter: Annotated[str, OMIT_JSON] = ""
     only_passing: Annotated[bool, OMIT_JSON] = False
 
+    def mesh_filter(self) -> str:
+        """Return the filter for instances in the mesh. A terminating gateway passes: it selects the subset itself."""
+        # "or" has the lowest precedence. Parentheses would multiply the time that a Consul server needs for parsing.
+        return self.filter and f'Service.Kind == "terminating-gateway" or {self.filter}'
+
 
 class ServiceResolverFailoverTarget(Record, frozen=True):
     """A failover target."""

@@ -1,0 +1,104 @@
+"""The subsets of a service behind a terminating gateway, which has neither the tags nor the metadata of any."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests import slow
+from tests.agent.cluster.memory_mesh import MeshTestCase
+from txconsul.xds.envoy_protobuf import ENDPOINT
+
+SUBSETS = {
+    "v1": {"Filter": '"v1" in Service.Tags'},
+    "v2": {"Filter": ' (Service.Meta.version == "v2" or Service.Port == 2) and Service.Port != 8443 '},
+}
+V1, V2, EXIT = "10.7.0.1", "10.7.0.2", "10.7.0.9"
+
+
+@slow
+class AtClientTests(MeshTestCase):
+    """The proxies are at a client agent."""
+
+    def prepare(self, datacenters: tuple[str, ...] = ("dc1",), **configuration: Any) -> None:
+        """Start the cluster, with two versions of C{old} and their gateway in the last datacenter."""
+        self.start(datacenters, **configuration)
+        self.cluster.advance(5)
+        self.datacenter = datacenters[-1]
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": "old"}])
+        self.write("service-resolver", "old", DefaultSubset="v2", Subsets=SUBSETS)
+        self.add("old", V1, Tags=["v1"])
+        self.add("old", V2, Meta={"version": "v2"})
+        self.add("terminating-gateway", EXIT, Kind="terminating-gateway", Port=8443)
+
+    def add(self, name: str, address: str, **fields: Any) -> None:
+        """Register an instance on a node of its own."""
+        node = {"Datacenter": self.datacenter, "Node": address, "Address": address}
+        self.ask("PUT", "catalog/register", {**node, "Service": {"Service": name, "Port": 1, **fields}})
+
+    def healthy(self, id: str = "web-sidecar-proxy") -> dict[str, list[str]]:
+        """Connect an Envoy, and return its healthy hosts by the beginnings of the clusters' names."""
+        return {
+            name.partition(".default")[0]: [
+                end["endpoint"]["address"]["socket_address"]["address"]
+                for group in assignment.get("endpoints", ())
+                for end in group.get("lb_endpoints", ())
+                if end["health_status"] == "HEALTHY"
+            ]
+            for name, assignment in self.connect(id)[0].has[ENDPOINT].items()
+        }
+
+    def test_split(self) -> None:
+        """Each part of a split has the gateway, and only those instances in the mesh that match its filter."""
+        self.prepare()
+        self.add("old", "10.7.0.3", Tags=["v1"], Connect={"Native": True})
+        self.write("service-splitter", "old", Splits=[{"Weight": 50, "ServiceSubset": name} for name in SUBSETS])
+        self.sidecar("old")
+        self.assertEqual(self.healthy(), {"v1.old": ["10.7.0.3", EXIT], "v2.old": [EXIT]})
+
+    def test_failover(self) -> None:
+        """A subset that is the target of a failover has the gateway."""
+        self.prepare()
+        self.write("service-resolver", "new", Failover={"*": {"Service": "old", "ServiceSubset": "v1"}})
+        self.sidecar("new")
+        self.assertEqual(sorted(self.healthy().values()), [[], [EXIT]])
+
+    def test_gateways(self) -> None:
+        """A mesh gateway sends each subset to the terminating gateway, which selects the instances."""
+        self.prepare()
+        self.gateway("mesh-gateway")
+        self.assertEqual(self.healthy("mesh-gateway"), {"old": [EXIT], "v1.old": [EXIT], "v2.old": [EXIT]})
+        self.gateway("terminating-gateway")
+        self.assertEqual(self.healthy("terminating-gateway"), {"old": [V2], "v1.old": [V1], "v2.old": [V2]})
+
+    def test_otherDatacenter(self) -> None:
+        """The mesh gateway on the way to a subset counts as healthy."""
+        self.prepare(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1")
+        self.add("mesh-gateway", "10.7.0.8", Kind="mesh-gateway")
+        self.write("proxy-defaults", "global", MeshGateway={"Mode": "remote"})
+        self.write("service-resolver", "far", Redirect={"Service": "old", "Datacenter": "dc2"})
+        self.sidecar("far")
+        self.assertEqual(self.healthy(), {"v2.old": ["10.7.0.8"]})
+
+
+@slow
+class AtServerTests(AtClientTests):
+    """The proxies are at a server."""
+
+    agent_of_proxies = "server1"
+
+    def test_exported(self) -> None:
+        """A peer is told that the service is healthy."""
+        self.start(("dc1", "dc2"))
+        self.datacenter, peer = "dc1", self.cluster["dc2-server1"]
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": "old"}])
+        self.write("service-resolver", "old", DefaultSubset="v1", Subsets=SUBSETS)
+        self.add("old", V1, Tags=["v1"])
+        self.gateway("terminating-gateway")
+        self.gateway("mesh-gateway")
+        token = self.ask("POST", "peering/token", {"PeerName": "two"}).json()
+        peer.ask("POST", "/v1/peering/establish", {"PeerName": "one", **token})
+        self.write("exported-services", "default", Services=[{"Name": "old", "Consumers": [{"Peer": "two"}]}])
+        self.cluster.advance(5)
+        self.assertEqual(len(peer.ask("GET", "/v1/health/connect/old?peer=one&passing").json()), 1)
