@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
+from copy import deepcopy
 from dataclasses import replace
 from inspect import unwrap
 from io import BytesIO
@@ -112,6 +113,10 @@ class Client:
         self._highest = 0
         self._is_woken = True
         self.last: Response | None = None
+        #: The very object that the server has returned last, and a copy of its content at that time.
+        self._returned: Any = None
+        self._returned_copy: Any = None
+        self._was_changed = False
 
     def __repr__(self) -> str:
         usual, fields = (DEFAULT, QuerySource(), "dc1"), msgspec.structs.asdict(self._request)
@@ -124,6 +129,10 @@ class Client:
             index, value, *_ = self._server.served.door.views.read(self._read, self._request, self._token, finish)
         except TxconsulError as error:
             return Response(None, str(error))
+        self._was_changed |= plain(self._returned) != self._returned_copy
+        self._returned = value
+        if plain(value) != self._returned_copy:
+            self._returned_copy = deepcopy(plain(value))
         return Response(index, plain(value))
 
     def fresh(self) -> Response:
@@ -150,7 +159,9 @@ class Client:
     def faults(self) -> Iterator[str]:
         """Repeat the request, and describe what is wrong."""
         cached, fresh, last = self.cached(), self.fresh(), self.last
-        if cached.value != fresh.value:
+        if self._was_changed:
+            yield "a response changed after it was returned"
+        elif cached.value != fresh.value:
             yield "the response differs from a fresh one"
         elif last is not None and not self.is_same(cached, last):
             if not self._is_woken:

@@ -2,7 +2,7 @@
 Every read method, while random commands of all kinds change the state of one server.
 
 A response always equals that of a server without caches. When it changes, its watch is called and its index rises, so
-a blocking query returns.
+a blocking query returns. A returned response never changes, since watches at a server compare the next with it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, slow
-from tests.endpoints.command_samples import IDS, INGRESS, NODE_IDS, TERMINATING, Sample, entry
+from tests.endpoints.command_samples import IDS, INGRESS, NODE_IDS, PEER, TERMINATING, Sample, entry
 from tests.endpoints.following import TOKENS, Client, Server
 from tests.endpoints.read_samples import FIELDS, requests
 from txconsul.door import long_reads
@@ -137,6 +137,12 @@ def _register(node: str, name: str = "", id: str = "s1", rack: str = "a", **fiel
     return Command.REGISTER, RegisterRequest(**ids, address="10.0.0.1", node_meta={"rack": rack}, service=service)
 
 
+def _import(name: str) -> Sample:
+    proxy = ConnectProxyConfig(destination_service_name=name)
+    service = NodeService(id=name, service=f"{name}-proxy", kind="connect-proxy", proxy=proxy, peer_name=PEER)
+    return Command.REGISTER, RegisterRequest(node="n1", address="10.0.0.1", service=service, peer_name=PEER)
+
+
 def _ingress(name: str) -> Sample:
     return entry("ingress-gateway", INGRESS, Listeners=[{"Port": 80, "Protocol": "http", "Services": [{"Name": name}]}])
 
@@ -180,6 +186,7 @@ HISTORIES: dict[str, list[Sample]] = {
         (Command.KVS, KVSRequest(op=op, dir_ent=DirEntry(key=key)))
         for op, key in (("set", b"a/b"), ("delete", b"a/b"), ("set", b"a/c/d"), ("delete-tree", b""))
     ],
+    "a peer exports a second service": [_import("web"), _import("db")],
     "the trust domain changes": [
         (Command.CONNECT_CA, CARequest(op="set-config", config=CAConfiguration(cluster_id=IDS[1])))
     ],

@@ -55,7 +55,7 @@ class NameList(Generic[N]):
 
     def all(self) -> list[N]:
         """A copy of the list."""
-        return self._ordered.between((), None, keep=False).rows()
+        return [*self._ordered.between((), None, keep=False)]
 
     def has(self, name: str) -> bool:
         """Whether the list has this name of the own cluster."""
