@@ -9,8 +9,8 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.issued import authority, certificate_pem
-from tests.providers.jwt_keys import PUBLIC
+from tests.net.tls.issued import authority, certificate_pem, key_pem
+from tests.providers.jwt_keys import KEY, PUBLIC
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.providers import jwt_claims, jwt_keys
 from txconsul.providers.auth_context import AuthMethodContext
@@ -88,6 +88,31 @@ class JWTTests(_ProviderTestCase):
         names = {"/a/0": "first", "/a/\u0660": "other digit", "/a/x": "word", "b": "missing"}
         self.assertEqual(jwt_claims.map_claims({"a": ["x"]}, names), {"first": "x"})
         self.assertEqual(jwt_claims.map_list_claims({"a": ["", "x"]}, {"a": "list"}), {"list": ("x",)})
+
+    def test_nameOfBlock(self):
+        """A key or a certificate is read whatever its PEM block is called, also with headers and CR LF."""
+        certificate, key = authority("issuer")
+        rsa_key = rsa.RSAPublicNumbers(65537, 2**2047 + 1).public_key()
+        for pem, expected in (
+            (PUBLIC, KEY.public_key()),
+            (certificate_pem(certificate).decode(), key.public_key()),
+            (rsa_key.public_bytes(Encoding.PEM, PublicFormat.PKCS1).decode(), rsa_key),
+        ):
+            for name in ("CERTIFICATE", "PUBLIC KEY", "RSA PUBLIC KEY", "P-256 key", ""):
+                lines = [
+                    f"-----BEGIN {name}-----",
+                    "Comment: a-b",
+                    "",
+                    *pem.splitlines()[1:-1],
+                    f"-----END {name}-----",
+                ]
+                read = jwt_keys.read_public_key("\r\n".join(lines))
+                self.assertEqual(read.public_numbers(), expected.public_numbers())
+
+    def test_unreadableKey(self):
+        """A damaged or private key is refused without the words of a library."""
+        for pem in (PUBLIC.replace("MFkw", ""), PUBLIC.replace("MFkw", "MFk"), key_pem(KEY).decode()):
+            self.assertRefused("is no readable public key or certificate", jwt_keys.read_public_key, pem)
 
     def test_keys(self):
         """Only keys and algorithms for signatures count, and a provider must name its keys."""

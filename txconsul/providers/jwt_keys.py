@@ -10,13 +10,14 @@ Source: RFC 7515, RFC 7517; OpenID Connect Discovery 1.0. Errors are in the word
 from __future__ import annotations
 
 import re
+from base64 import b64decode
 from collections.abc import Iterable, Iterator, Mapping
 
 import jwt
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-from cryptography.hazmat.primitives.serialization import load_pem_public_key
+from cryptography.hazmat.primitives.serialization import load_der_public_key
 
 from txconsul.codec import json
 from txconsul.errors import InvalidRequest
@@ -36,7 +37,8 @@ _KEY_ALGORITHMS: tuple[tuple[type, list[str]], ...] = (
 )
 #: How the names of algorithms for encryption with a public key begin (RFC 7518, section 4.1).
 _ENCRYPTION_ALGORITHMS = ("RSA1_5", "RSA-OAEP", "ECDH-ES")
-_PEM = re.compile(rb"-----BEGIN ([A-Z ]+)-----.*?-----END \1-----", re.DOTALL)
+_PEM = re.compile(rb"-----BEGIN ([^\n]{0,64}?)-----((?:(?!-----).)*)-----END \1-----", re.DOTALL)
+_NO_KEY = "data does not contain any valid RSA, ECDSA, or ED25519 public keys"
 #: The most keys of a key set that are tried for one token.
 _KEYS_MAX = 100
 _SIGNATURES = jwt.PyJWS()
@@ -48,19 +50,29 @@ def without_whitespace(token: str) -> str:
 
 
 def read_public_key(pem: str) -> PublicKey:
-    """Read a public key or a certificate. @raise InvalidRequest: it is neither."""
+    """
+    Read the public key or the certificate in the first PEM block, whatever the block is called.
+
+    @raise InvalidRequest: it is neither.
+    """
     block = _PEM.search(pem.encode("utf-8", "surrogateescape"))
-    if block is not None:
-        try:
-            if block[1] == b"CERTIFICATE":
-                key: object = x509.load_pem_x509_certificate(block[0]).public_key()
-            else:
-                key = load_pem_public_key(block[0])
-        except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-            raise InvalidRequest(str(error)) from None
-        if isinstance(key, PublicKey):
-            return key
-    raise InvalidRequest("data does not contain any valid RSA, ECDSA, or ED25519 public keys")
+    if block is None:
+        raise InvalidRequest(_NO_KEY)
+    content = b"".join([line for line in block[2].splitlines() if b":" not in line])  # without headers
+    try:
+        key = _key_in(b64decode(content))
+    except (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion):
+        raise InvalidRequest(f"{_NO_KEY}: the first PEM block is no readable public key or certificate") from None
+    if not isinstance(key, PublicKey):
+        raise InvalidRequest(_NO_KEY)
+    return key
+
+
+def _key_in(der: bytes) -> object:
+    try:
+        return load_der_public_key(der)
+    except ValueError:
+        return x509.load_der_x509_certificate(der).public_key()
 
 
 def _algorithms_of(key: object) -> list[str]:
