@@ -163,7 +163,7 @@ class TokenTests(_ACLTestCase):
         self.served.token(ANONYMOUS_SECRET, 2)
         self.served.token(LOCAL, 11)
         for cause, name, value in (
-            ("ACL support disabled", "primary", "dc0"),
+            ("ACL support disabled: bootstrap ACLs in the primary datacenter, dc0", "primary", "dc0"),
             ("was a secondary one", "changes_role", lambda: True),
             ("management.token", "secure", object()),
         ):

@@ -100,7 +100,8 @@ def bootstrap(
 ) -> Deferred[ACLToken]:
     """Create the first management token: once, and again if an operator allows it after it was lost."""
     if server.primary:
-        raise TxconsulError(ACLDisabled.text)  # with the status of any error, as in Consul
+        # The beginning and the status are Consul's.
+        raise TxconsulError(f"{ACLDisabled.text}: bootstrap ACLs in the primary datacenter, {server.primary}")
     if server.changes_role():
         raise InvalidRequest(f"{BOOTSTRAP_REFUSED}: this datacenter was a secondary one")
     if server.secure is not None and not server.store.acl_tokens.bootstrap_index:
