@@ -27,6 +27,7 @@ def metrics_fetcher(network: INetwork, headers: Mapping[str, str]) -> Fetch:
     """
 
     log = ThrottledLog(network.clock, "txconsul.http")
+    values = {name: (value,) for name, value in headers.items()}
 
     async def fetch(url: str) -> tuple[int, str, bytes]:
         client = HTTPClient(
@@ -36,10 +37,11 @@ def metrics_fetcher(network: INetwork, headers: Mapping[str, str]) -> Fetch:
             lambda before, after: False,
             timeout=TIMEOUT_SECONDS,
             body_size_max=BODY_BYTES_MAX,
-            defaults=headers,
+            defaults={},
         )
         try:
-            response = await Deferred.fromCoroutine(client.request(url)).addTimeout(TIMEOUT_SECONDS, network.clock)
+            sent = Deferred.fromCoroutine(client.request(url, headers=values))
+            response = await sent.addTimeout(TIMEOUT_SECONDS, network.clock)
         except (CannotDial, PeerMisbehaved, TimeoutError, ValueError) as error:
             parts = urlsplit(url)  # without user, password and query, which may have secrets
             address = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"
