@@ -42,6 +42,13 @@ class AuthorityTests(SynchronousTestCase):
         self.assertEqual(len(self.cluster.result(waiting, 5).json()["Roots"]), 2)
         self.assertEqual(self.client.ask("GET", "/v1/connect/ca/configuration").json()["Config"], config["Config"])
 
+    def test_outdated_index(self) -> None:
+        """Of two changes with the same ModifyIndex, the second is refused."""
+        path = "/v1/connect/ca/configuration"
+        read = self.client.ask("GET", path).json()
+        changes = [{**read, "Config": {**read["Config"], "LeafCertTTL": ttl}} for ttl in ("24h", "48h")]
+        self.assertEqual([self.client.ask("PUT", path, change).status for change in changes], [200, 500])
+
     def test_leaf(self) -> None:
         """A service's certificate and its key, of any agent, which keeps them."""
         path = "/v1/agent/connect/ca/leaf/web"

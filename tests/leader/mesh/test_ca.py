@@ -268,3 +268,30 @@ class AuthorityTests(SynchronousTestCase):
         self.failureResultOf(self.served.call("ConnectCA.ConfigurationSet", stateful), StateReadOnly)
         tables = self.served.store.tables
         self.assertEqual((tables.ca_config.rows[""], tables.ca_builtin.rows), before)
+
+    def edit_twice(self, **second: object) -> Deferred[Any]:
+        """Read the configuration once, and write two changes of it. Return the response to the second."""
+        self.authority.startService()
+        read = self.served.store.tables.ca_config.rows[""]
+
+        def write(**changes: object) -> Deferred[Any]:
+            edited = replace(read, config={**FIRST, **changes})
+            return self.served.call("ConnectCA.ConfigurationSet", CARequest(config=edited))
+
+        self.successResultOf(write(LeafCertTTL="24h"))
+        return write(**second)
+
+    def test_outdated_index(self) -> None:
+        """A change with an outdated ModifyIndex does not undo the change before it."""
+        refusal = self.failureResultOf(self.edit_twice(IntermediateCertTTL="900h"), InvalidRequest)
+        self.assertIn("ModifyIndex did not match existing", str(refusal.value))
+        self.assertEqual(self.served.store.tables.ca_config.rows[""].config, {**FIRST, "LeafCertTTL": "24h"})
+
+    def test_repeated_with_outdated_index(self) -> None:
+        """A change with a ModifyIndex can be sent again."""
+        self.successResultOf(self.edit_twice(LeafCertTTL="24h"))
+
+    def test_rotation_with_outdated_index(self) -> None:
+        """A rotation ignores the ModifyIndex, as in Consul."""
+        self.successResultOf(self.edit_twice(PrivateKeyType="ec", PrivateKeyBits=384))
+        self.assertEqual(len(self.served.store.tables.ca_roots.rows), 2)

@@ -36,7 +36,7 @@ from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_bool
-from txconsul.records.base import OMIT_JSON, Record
+from txconsul.records.base import OMIT_JSON, Record, Uint
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, LeafRequest
@@ -104,7 +104,7 @@ class _ConfigurationBody(Record, frozen=True):
     force_without_cross_signing: bool = False
     forced: Annotated[bool, OMIT_JSON] = msgspec.field(name="force_without_cross_signing", default=False)
     create_index: int = 0
-    modify_index: int = 0
+    modify_index: Uint = 0
 
 
 def _set_configuration(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
@@ -113,6 +113,7 @@ def _set_configuration(api: API, call: RouteCall, request: Request) -> HTTPRespo
         provider=body.provider,
         config=body.config,
         state=body.state,
+        modify_index=body.modify_index,
         force_without_cross_signing=body.force_without_cross_signing or body.forced,
     )
     ca_request = CARequest(datacenter=datacenter(api, call.target), config=config)

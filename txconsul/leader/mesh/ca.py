@@ -273,7 +273,7 @@ class CertificateAuthority(Service):
                 )
             )
         elif not _has_same_settings(configuration, present):
-            await self._state.change(CARequest(op="set-config", config=configuration))
+            await self._state.change(CARequest(op="set-config", config=replace(configuration, modify_index=0)))
         self._maintain_provider()
 
     def configure(self, requested: CAConfiguration) -> Deferred[None]:
@@ -296,7 +296,7 @@ class CertificateAuthority(Service):
         if self._is_unchanged(requested, present):
             return
         state = present.state if requested.provider == present.provider else None
-        requested = replace(requested, cluster_id=present.cluster_id, state=state, create_index=0, modify_index=0)
+        requested = replace(requested, cluster_id=present.cluster_id, state=state, create_index=0)
         provider = await self._state.provider(requested)
         requested = replace(requested, state=provider_state(requested))
         try:
@@ -324,6 +324,8 @@ class CertificateAuthority(Service):
         # The built-in CA has its private key in the state, where it must not stay when a plugin takes the key over.
         leaves_built_in = present.provider == "consul" and not is_built_in
         if active is not None and active.id == root.id:
+            if requested.modify_index not in (0, present.modify_index):  # as in Consul, a rotation ignores it
+                raise InvalidRequest("ModifyIndex did not match existing: read the CA's configuration again")
             root = replace(active, root_cert=root.root_cert) if is_external else active
             root = await self._with_signer(root, requested, renew=changes_key(requested.config, present.config))
             await self._activate(root, requested, present)
