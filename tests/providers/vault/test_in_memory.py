@@ -404,6 +404,7 @@ class OutageTests(VaultCase):
         issued = self.done("GET", target, agent=client)
         self.vault.before = refusing("", 503, "Vault is sealed")
         self.leader.kill()
+        self.cluster.until(lambda: self.cluster.leader() is not None)
         self.assertIn("Vault at http://vault:8200 is sealed", self.refused("GET", next(self.services), agent=client))
         self.assertEqual(self.done("GET", target, agent=client), issued)
         self.assert_logged("Cannot check and renew the certificate authority: Vault at http://vault:8200 is sealed")
