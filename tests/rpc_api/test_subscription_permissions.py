@@ -31,7 +31,7 @@ class PermissionTests(SynchronousTestCase):
     @ivar token: its authorizer.
     """
 
-    def subscribe(self, token, topic=HEALTH):
+    def subscribe(self, token, topic=HEALTH, **fields):
         self.token, self.clock = token, Clock()
         server = SimpleNamespace(
             clock=self.clock,
@@ -43,7 +43,7 @@ class PermissionTests(SynchronousTestCase):
         )
         methods = HealthSubscriptions(Mock(), server).methods
         self.client = Client(methods)
-        request = MESSAGES["SubscribeRequest"](Topic=topic, NamedSubject={"Key": "web"})
+        request = MESSAGES["SubscribeRequest"](Topic=topic, NamedSubject={"Key": "web"}, **fields)
         self.stream = self.client.ask(PATH, framed(request.SerializeToString()))
 
     def news(self, seconds=0):
@@ -69,10 +69,26 @@ class PermissionTests(SynchronousTestCase):
             self.assertEqual(self.news(), (nodes, None))
 
     def test_mesh(self):
-        """The proxies of a service are refused without that service."""
+        """The proxies of a service are refused to our agents without that service."""
         for service, expected in (("web", (["first"], None)), ("proxy", ([], "7"))):
-            self.subscribe(permitted(f"node_prefix:read: service:read:{service}"), MESH)
+            self.subscribe(permitted(f"node_prefix:read: service:read:{service}"), MESH, Digest=0)
             self.assertEqual(self.news(), expected)
+
+    def test_meshForConsul(self):
+        """Without the service, a Consul agent gets an empty snapshot, for which its Envoys wait."""
+        self.subscribe(permitted("node_prefix:read: service:read:proxy"), MESH)
+        self.clock.advance(0)
+        self.client.exchange()
+        events = [MESSAGES["Event"].FromString(data) for data in self.client.messages(self.stream)]
+        self.assertEqual([(event.Index, event.EndOfSnapshot) for event in events], [(5, True)])
+
+    def test_meshChangedForConsul(self):
+        """At a Consul agent, the proxies come and go with the permission for their service."""
+        self.subscribe(permitted(), MESH)
+        self.news()
+        for service, nodes in (("proxy", []), ("web", ["first"]), ("proxy", ["-first"])):
+            self.token = permitted(f"node_prefix:read: service:read:{service}")
+            self.assertEqual(self.news(CHECK_SECONDS), (nodes, None))
 
     def test_changed(self):
         """An instance is withdrawn when the token loses its permission."""
