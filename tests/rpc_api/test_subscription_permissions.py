@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -11,9 +12,11 @@ from tests.rpc.grpc_client import Client, framed
 from tests.rpc_api.subscribed_store import SubscribedStore
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.door_context import AgentStatus
+from txconsul.door.read_responses import ReadResponse
+from txconsul.errors import PermissionDenied
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
-from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, HealthSubscriptions
+from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, REFUSED_SECONDS, HealthSubscriptions
 from txconsul.rpc_api.subscribe_events import MESSAGES
 
 PATH = "/subscribe.StateChangeSubscription/Subscribe"
@@ -31,7 +34,7 @@ class PermissionTests(SynchronousTestCase):
     @ivar token: its authorizer.
     """
 
-    def subscribe(self, token, topic=HEALTH, **fields):
+    def subscribe(self, token, topic=HEALTH, responses=(), **fields):
         self.token, self.clock = token, Clock()
         server = SimpleNamespace(
             clock=self.clock,
@@ -41,7 +44,7 @@ class PermissionTests(SynchronousTestCase):
             closing=False,
             store=SubscribedStore(5, *INSTANCES),
         )
-        methods = HealthSubscriptions(Mock(), server).methods
+        methods = HealthSubscriptions(Mock(call=Mock(side_effect=[*responses, Deferred()])), server).methods
         self.client = Client(methods)
         request = MESSAGES["SubscribeRequest"](Topic=topic, NamedSubject={"Key": "web"}, **fields)
         self.stream = self.client.ask(PATH, framed(request.SerializeToString()))
@@ -89,6 +92,30 @@ class PermissionTests(SynchronousTestCase):
         for service, nodes in (("proxy", []), ("web", ["first"]), ("proxy", ["-first"])):
             self.token = permitted(f"node_prefix:read: service:read:{service}")
             self.assertEqual(self.news(CHECK_SECONDS), (nodes, None))
+
+    def test_otherDatacenterRefuses(self):
+        """Only a Consul agent with a known token stays subscribed to proxies that another datacenter refuses."""
+        for error, fields, status in (
+            (PermissionDenied(), {}, None),
+            (PermissionDenied(), {"Digest": 0}, "7"),
+            (PermissionDenied("ACL not found"), {}, "7"),
+        ):
+            self.subscribe(ALLOW_ALL, MESH, [error], Datacenter="dc2", **fields)
+            self.assertEqual(self.news(), ([], status))
+
+    def test_otherDatacenterPermitsLater(self):
+        """A query that is refused again is repeated after a pause."""
+        responses = [PermissionDenied(), PermissionDenied(), ReadResponse(5, INSTANCES)]
+        self.subscribe(ALLOW_ALL, MESH, responses, Datacenter="dc2")
+        self.assertEqual(self.news(), ([], None))
+        self.assertEqual(self.news(REFUSED_SECONDS), (["first", "second"], None))
+
+    def test_otherDatacenterRefusesLater(self):
+        """A Consul agent is told to forget the proxies when its token loses the permission."""
+        self.subscribe(ALLOW_ALL, MESH, [ReadResponse(5, INSTANCES), query := Deferred()], Datacenter="dc2")
+        self.news()
+        query.errback(PermissionDenied())
+        self.assertEqual(self.news(), ([], "10"))
 
     def test_changed(self):
         """An instance is withdrawn when the token loses its permission."""
