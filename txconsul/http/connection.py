@@ -95,6 +95,9 @@ class HTTPConnection:
     """
     The protocol of one connection, made by L{HTTPFactory}.
 
+    It goes from open to C{_closing}, C{_ended} and C{_lost}. Each of these flags implies those before it. They and
+    C{_half_closed} are never reset. C{paused}, C{_yielded}, C{_reading} and C{_serving} change in both directions.
+
     @ivar client: C{"ip:port"} or C{"unix"}.
     @ivar host: the client's address without port, for the connection limit; C{""} if it has none.
     @ivar http2_stream: the transport, if it is a stream of HTTP/2, which marks the end of a body itself.

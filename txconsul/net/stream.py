@@ -57,7 +57,13 @@ def address_of(family: int, name: Any) -> IPv4Address | IPv6Address | UNIXAddres
 
 @implementer(IStreamTransport, ITCPTransport, IBufferedDescriptor)
 class Stream:
-    """A connected socket, its protocol, and the data that is not sent yet."""
+    """
+    A connected socket, its protocol, and the data that is not sent yet.
+
+    C{disconnecting}, C{_write_ended}, C{_is_shut_down} and C{_lost} are never reset; C{_lost} implies no other flag.
+    C{_is_shut_down} implies C{_write_ended}. C{_producer_paused} implies C{_producer_streaming}, and that a producer
+    was registered. Until C{_lost}, C{_reading} and C{_writing} say what the poller waits for.
+    """
 
     __slots__ = (
         "_before_send",

@@ -55,6 +55,10 @@ class TLSTransport:
     That protocol is connected at once. What it writes before the end of the handshake is kept without a limit. An
     L{IHandshakeListener} is called when the peer is accepted. An L{IHalfCloseableProtocol} gets C{readConnectionLost}
     when the peer stops sending, and has to close the connection itself.
+
+    C{_is_over} and C{_waits_for_producer} exclude each other, and each implies C{disconnecting}. C{_sent_close_notify}
+    implies C{_write_ended} or C{disconnecting}. C{_is_paused} implies C{_is_queued}, which implies C{_has_begun}. Only
+    C{_is_paused}, C{_is_queued} and the three flags about the producer are ever reset.
     """
 
     __slots__ = (
