@@ -241,7 +241,7 @@ class Follower(ServerState):
         self._installing = None
         index = message.last_log_index
         if self._unrelated_to == message.term:
-            self._unrelated_to = self.log.commit = self._known_commit = 0
+            self._forget_commits()
             keeps_tail = False
         else:
             keeps_tail = self._keeps_tail(message)

@@ -122,12 +122,12 @@ class ServerState:
         self._leadership: Leadership | None = None
         self._installing: tuple[str, InstallSnapshot] | None = None
         self._restoring: tuple[int, int] | None = None
-        self._unrelated_to = 0
-        self._known_commit = snapshot_index
+        self._unrelated_to = 0  # the term of a leader whose log contradicts this server's snapshot
+        self._known_commit = snapshot_index  # log.commit follows it, as far as the entries are durable here
         self._read_index = 0, 0  # the newest entry that a leader named as committed, and its term
         self._catch_up_to: int | None = None  # the leader's commit index when it was first known
         self._electing_until = float("-inf")
-        self._abstain_until = now + timing.lease if term else float("-inf")
+        self._abstain_until = now + timing.lease if term else float("-inf")  # no vote while an old lease may hold
         self.log = RaftLog(log, snapshot_index=snapshot_index, snapshot_term=snapshot_term)
         if not self.log.continues_snapshot():
             self._reset_log(snapshot_index, snapshot_term)
@@ -282,6 +282,10 @@ class ServerState:
     def _reset_log(self, index: int, term: int) -> None:
         self.log.reset(index, term)
         self._emit(ResetLog(index, term))
+
+    def _forget_commits(self) -> None:
+        """Reset the commit index, because the leader's snapshot replaces a state that the group never committed."""
+        self._unrelated_to = self.log.commit = self._known_commit = 0
 
     def _advance_commit(self, now: float) -> None:
         """
