@@ -283,7 +283,8 @@ class RecordReply(UnmarkedReply):
         self._shape = Shape(Kind.RECORD, record, False)
 
     @cached_property
-    def _has_metadata(self) -> bool:
+    def has_metadata(self) -> bool:
+        """Whether the record has the fields for the metadata of a read."""
         return {field.attribute for field in fields_of(self._record)} >= {"index", "last_contact", "known_leader"}
 
     @cached_property
@@ -311,7 +312,7 @@ class RecordReply(UnmarkedReply):
         if not isinstance(response, ReadResponse):
             return response
         value = response.value
-        if self._has_metadata:
+        if self.has_metadata:
             value = msgspec.structs.replace(
                 value,
                 index=response.index,
@@ -337,7 +338,7 @@ class RecordReply(UnmarkedReply):
         return self._with_metadata(value)
 
     def _with_metadata(self, value: Any) -> Any:
-        if not self._has_metadata:
+        if not self.has_metadata:
             return value
         hidden = self._has_filtered_flag and value.results_filtered_by_acls
         return ReadResponse(value.index, value, value.last_contact / SECOND, value.known_leader, hidden=hidden)

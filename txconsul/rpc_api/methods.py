@@ -60,6 +60,14 @@ class RPCMethod:
     wire_name: str
     served: bool = True
 
+    def __post_init__(self) -> None:
+        """Refuse a read that would lose its index on the way to a client agent."""
+        reply = self.reply
+        if isinstance(ENDPOINTS.get(self.name), method_registry.Read) and (
+            not reply.has_metadata if isinstance(reply, RecordReply) else reply in _VALUES.values()
+        ):
+            raise TypeError(f"the reply of {self.name} needs a record with index, known_leader and last_contact")
+
 
 _VALUES: dict[type, ReplyForm] = {str: replies.STRING, bool: replies.DONE, NoneType: replies.NOTHING}
 
