@@ -440,6 +440,22 @@ def drop_frames(reason: BaseException) -> None:
                 error.__context__ = None
 
 
+def is_unknown_method(error: object, method: str = "") -> bool:
+    """Whether an error, or its text, says that a server lacks this method or its service. By default, any method."""
+    ending = rf" {re.escape(method)}\Z" if method else ""
+    return re.search(f"can't find (?:method|service){ending}", str(error)) is not None
+
+
+def is_acl_not_found(error: object) -> bool:
+    """Whether an error, or its text, says that a token or another ACL object does not exist, or has expired."""
+    return "ACL not found" in str(error)
+
+
+def is_tls_error(error: object) -> bool:
+    """Whether an error, or its text, says that TLS has failed on either side of a connection."""
+    return "tls: " in str(error)
+
+
 def is_outage(error: object) -> bool:
     """Whether a request failed by no fault of its client. Errors that another server has returned count there."""
     return not isinstance(error, RequestRefused | Cancelled | RemoteError)

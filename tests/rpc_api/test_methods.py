@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from typing import Any
 
 from hypothesis import given
@@ -14,6 +15,7 @@ from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.door.method_registry import Rule
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
+from txconsul.errors import UnknownMethod, UnknownService, is_unknown_method
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService
@@ -23,7 +25,8 @@ from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.operator.autopilot import AutopilotSetConfigRequest
 from txconsul.records.query import QueryOptions
 from txconsul.records.txn import TxnReadRequest, TxnResponse
-from txconsul.rpc_api.bodies import RequestForm
+from txconsul.rpc_api import replies
+from txconsul.rpc_api.bodies import RecordReply, RequestForm
 from txconsul.rpc_api.methods import CALLED, METHODS, SERVED
 from txconsul.sized_cache import Budget
 
@@ -333,3 +336,22 @@ class FormTests(SynchronousTestCase):
         request = ENDPOINTS[row.name].request()
         with contextlib.suppress(BadMessage):
             row.reply.decode(pack(value), request)
+
+
+class ReadReplyTests(SynchronousTestCase):
+    def test_withoutIndex(self):
+        """A read whose reply has no field for its index is refused."""
+        for reply in (RecordReply(Node), replies.STRING):
+            self.assertRaises(TypeError, dataclasses.replace, CALLED["KVS.Get"], reply=reply)
+
+
+class UnknownMethodTests(SynchronousTestCase):
+    def test_forwarded(self):
+        """A method is unknown if a server lacks it or its whole service."""
+        for kind in (UnknownMethod, UnknownService):
+            for name in ("KVS.Get", ""):
+                self.assertTrue(is_unknown_method(f"rpc error making call: {kind('KVS.Get')}", name))
+
+    def test_otherMethod(self):
+        """An error about a method with a longer name does not count."""
+        self.assertFalse(is_unknown_method(UnknownMethod("KVS.ListKeys"), "KVS.List"))

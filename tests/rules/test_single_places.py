@@ -1,4 +1,4 @@
-"""Growing pauses, loops of blocking queries, and work in slices are each written once. These tests find a new copy."""
+"""Some things are written once, such as growing pauses and searches in errors' texts. These tests find a new copy."""
 
 import ast
 import re
@@ -25,6 +25,14 @@ GROWING_PAUSE = re.compile(
 STEPS = re.compile(r"^_?Steps = |Generator\[None, None, ", re.MULTILINE)
 #: A constant of a few milliseconds for a share of a turn, or a slicer with a length of its own.
 SLICE = re.compile(r"^\w*(?:TURN|SLICE|PIECES|BACKGROUND|BUDGET)\w* = 0\.0[01]\d*|\bTimeSlicer\([\w.]+, ", re.MULTILINE)
+#: A search for a text that has a function in L{txconsul.errors}, or a constant for such a search.
+ERROR_SEARCH = re.compile(
+    r"can't find (?:method|service)|str\(Unknown(?:Method|Service)\("
+    r'|"tls: ?"(?! \+)|(?:"ACL not found"|ACLNotFound\.text) (?:not )?in '
+    r'|(?:with\(|== |[A-Z] = )(?:"ACL not found"|ACLNotFound\.text)'
+)
+#: An assignment to Raft's commit index.
+COMMIT_CHANGE = re.compile(r"(?:log\.|_known_)commit [-+]?= ")
 
 #: The modules with a loop of blocking queries, and why they do not use C{follow}.
 OWN_LOOPS = {
@@ -74,6 +82,15 @@ class SinglePlaceTests(SynchronousTestCase):
     def test_errorText(self):
         """A logged error has a text, or else its type."""
         self.assertEqual(matching(logs_bare_error), set(), "pass the error itself, or use txconsul.errors.error_text")
+
+    def test_errorSearch(self):
+        """Only L{txconsul.errors} searches a text for an unknown method, an unknown token or a failure of TLS."""
+        hint = "use is_unknown_method, is_acl_not_found or is_tls_error of txconsul.errors"
+        self.assertEqual(matching(ERROR_SEARCH.search), {"errors"}, hint)
+
+    def test_commitIndex(self):
+        """Only L{txconsul.raft.server_state} changes the commit index."""
+        self.assertEqual(matching(COMMIT_CHANGE.search), {"raft.server_state"}, "call a method of ServerState")
 
     def test_backoff(self):
         """Only L{txconsul.backoff} computes a growing pause."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, is_unknown_method
 
 #: Parts of the messages of errors that only other settings or arguments can cure. Agents send status 500 for many.
-_PERMANENT_REFUSALS = ("Invalid Session TTL", "Invalid Behavior", "No path to datacenter", "can't find method")
+_PERMANENT_REFUSALS = ("Invalid Session TTL", "Invalid Behavior", "No path to datacenter")
 _PERMANENT_FAILURES = ("x509: ", "remote error: tls: ", "HTTP response to HTTPS client", "invalid port", "many colons")
 NO_AGENT = "is not the address of an agent's HTTP API"
 
@@ -70,7 +70,7 @@ class Refused(ClientError):
     def is_temporary(self) -> bool:
         """Whether a retry may help, as without a leader."""
         if self.status == 500:
-            return not any(text in str(self) for text in _PERMANENT_REFUSALS)
+            return not is_unknown_method(self) and not any(text in str(self) for text in _PERMANENT_REFUSALS)
         return self.status > 501 or self.status == 429
 
 

@@ -19,7 +19,7 @@ from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import dns_lookups, query_execution, reads
 from txconsul.endpoints.mesh import gateways
-from txconsul.errors import TxconsulError, UnknownMethod, drop_frames
+from txconsul.errors import TxconsulError, UnknownMethod, drop_frames, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.base import Record
@@ -212,7 +212,7 @@ class Lookups:
             try:
                 return await self._read(method, request)
             except TxconsulError as error:
-                if not str(error).endswith(str(UnknownMethod(method.name))):
+                if not is_unknown_method(error, method.name):
                     raise
                 self._reader.missing.add(request.datacenter, method.name)
         self.is_cacheable = False

@@ -20,6 +20,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.driver import TimeSlicer
+from txconsul.errors import is_tls_error
 from txconsul.gossip.join_turns import JoinTurns
 from txconsul.interfaces import IMemberTransport, INetwork, IQueuedDatagramTransport
 from txconsul.language.ip_addresses import unmapped
@@ -321,7 +322,7 @@ class GossipProtocol(DatagramProtocol):
 
     def _end_request(self, request: swim.StreamRequest, error: str, response: StreamMessage | None = None) -> None:
         self.refused_by.pop(request.to, None)
-        if is_key_error(error) or "tls: " in error:
+        if is_key_error(error) or is_tls_error(error):
             self.refused_by[request.to] = None
             if len(self.refused_by) > REFUSALS_MAX:
                 del self.refused_by[next(iter(self.refused_by))]

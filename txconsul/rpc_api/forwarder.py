@@ -26,7 +26,7 @@ from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import snapshot, status
 from txconsul.endpoints.operator.cluster import transfer_leader
-from txconsul.errors import error_text
+from txconsul.errors import error_text, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -370,7 +370,7 @@ class Forwarder:
 
     def _transfer_by_grpc(self, failure: Failure, server: RoutableServer, request: Record, context: Context) -> object:
         """Consul transfers its leadership only by gRPC. txconsul 0.1.0 may look the same, but has only RPC."""
-        if self._call_by_grpc is None or not str(failure.value).endswith(f"can't find method {transfer_leader.name}"):
+        if self._call_by_grpc is None or not is_unknown_method(failure.value, transfer_leader.name):
             return failure
         return self._send_by_grpc(server, transfer_leader.name, request, context)
 

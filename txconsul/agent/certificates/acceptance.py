@@ -13,7 +13,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import ca
-from txconsul.errors import CallLost, RemoteError, ServerUnreachable, TxconsulError
+from txconsul.errors import CallLost, RemoteError, ServerUnreachable, TxconsulError, is_tls_error
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.records.query import QueryOptions
@@ -74,6 +74,6 @@ class AcceptanceCheck:
         except RemoteError:
             return Acceptance.NO_ROOTS
         except TxconsulError as error:
-            is_refusal = isinstance(error, CallLost) or (isinstance(error, ServerUnreachable) and "tls:" in str(error))
+            is_refusal = isinstance(error, CallLost) or (isinstance(error, ServerUnreachable) and is_tls_error(error))
             return Acceptance.REFUSED if is_refusal else Acceptance.NO_RESPONSE
         return Acceptance.ACCEPTED if roots.value.trust_domain == trust_domain else Acceptance.OTHER_CLUSTER

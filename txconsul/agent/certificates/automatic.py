@@ -34,7 +34,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN
-from txconsul.errors import ServerUnreachable, TxconsulError, error_text
+from txconsul.errors import ServerUnreachable, TxconsulError, error_text, is_tls_error
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -138,7 +138,7 @@ async def request_until_issued(
             try:
                 use(await request.send(address, csr, pem))
             except TxconsulError as error:
-                is_unreachable &= isinstance(error, ServerUnreachable) and "tls:" not in str(error)
+                is_unreachable &= isinstance(error, ServerUnreachable) and not is_tls_error(error)
                 _log.emit(
                     LogLevel.warn if is_logged or not is_unreachable else LogLevel.debug,
                     "{feature}: cannot get a certificate from a server address={address}: {error}",

@@ -43,7 +43,7 @@ from txconsul.endpoints.operator.doctor.diagnosis import (
     diagnose_unreachable,
     diagnose_without_token,
 )
-from txconsul.errors import InvalidRequest, NoPathToDatacenter, TxconsulError, Unavailable
+from txconsul.errors import InvalidRequest, NoPathToDatacenter, TxconsulError, Unavailable, is_unknown_method
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -350,7 +350,7 @@ class Examiner:
             if isinstance(error, _LimitedDiagnosis):
                 return error.diagnosis
         for error in errors:
-            if "can't find method" in str(error):
+            if is_unknown_method(error):
                 raise InvalidRequest(_OLDER.format(datacenter))
             if isinstance(error, NoPathToDatacenter | InvalidRequest):
                 raise error

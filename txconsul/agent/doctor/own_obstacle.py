@@ -9,6 +9,7 @@ from twisted.internet.defer import gatherResults
 from twisted.internet.task import deferLater
 
 from txconsul.agent.pools.pools import Pools
+from txconsul.errors import is_tls_error
 from txconsul.gossip.pool import GossipPool
 from txconsul.gossip.protocol import is_key_error
 from txconsul.records.operator.client_problems import REFUSED_CERTIFICATE, WRONG_ADDRESS, WRONG_GOSSIP_KEY
@@ -32,7 +33,8 @@ def obstacle_in(errors: Iterable[str]) -> str:
     Return an empty string if the texts show neither problem.
     """
     found = {
-        WRONG_GOSSIP_KEY if is_key_error(error) else REFUSED_CERTIFICATE if "tls: " in error else "" for error in errors
+        WRONG_GOSSIP_KEY if is_key_error(error) else REFUSED_CERTIFICATE if is_tls_error(error) else ""
+        for error in errors
     }
     return max(found, default="")
 

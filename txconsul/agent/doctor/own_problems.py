@@ -11,7 +11,7 @@ from txconsul.endpoints.operator.doctor.agents import is_nearly_full
 from txconsul.endpoints.operator.doctor.certificates import expires_soon
 from txconsul.endpoints.operator.doctor.clients import CERTIFICATE_NAMES
 from txconsul.endpoints.operator.doctor.missing.validity import is_early
-from txconsul.errors import NO_SPACE, NoLeader, PermissionDenied
+from txconsul.errors import NO_SPACE, NoLeader, PermissionDenied, is_acl_not_found
 from txconsul.metrics.entrances import Entrances
 from txconsul.records.operator.client_problems import (
     EARLY_CERTIFICATE,
@@ -38,7 +38,6 @@ SERVICES_MAX = SETTINGS_MAX = 5
 #: The jobs that only write to the data directory.
 _DISK_JOBS = ("stored_data",)
 _CERTIFICATES = {purpose: name for name, purpose in CERTIFICATE_NAMES.items()}
-_NOT_FOUND = "ACL not found"
 
 
 class OwnProblems:
@@ -114,7 +113,7 @@ class OwnProblems:
     def _of_tokens(self) -> list[ClientProblem]:
         found: dict[ClientProblem, None] = {}
         for about, error in self._refused.items():
-            name, code = self._service_of(about), UNKNOWN_TOKEN if _NOT_FOUND in error else MISSING_PERMISSION
+            name, code = self._service_of(about), UNKNOWN_TOKEN if is_acl_not_found(error) else MISSING_PERMISSION
             found[ClientProblem(code=code, name=name if is_plain_name(name) else "")] = None
             if len(found) == SERVICES_MAX:
                 break
@@ -140,7 +139,7 @@ class OwnProblems:
         so a server that takes the report would take the coordinate, too.
         """
         if job.name == "coordinates_send":
-            return _NOT_FOUND in job.last_error or PermissionDenied.text in job.last_error
+            return is_acl_not_found(job.last_error) or PermissionDenied.text in job.last_error
         return job.name == "anti_entropy" and bool(self._refused)
 
     def _of_job(self, job: JobStatus, now: float) -> ClientProblem:

@@ -32,6 +32,7 @@ from txconsul.errors import (
     TxconsulError,
     Unavailable,
     drop_frames,
+    is_tls_error,
 )
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import NoJob
@@ -89,7 +90,7 @@ def obstacle_of(errors: Sequence[BaseException]) -> str:
         return REFUSED_TOKEN
     if not errors or not all(isinstance(error, ServerUnreachable | CallLost | CallTimedOut) for error in errors):
         return ""
-    return REFUSED_CERTIFICATE if any("tls: " in str(error) for error in errors) else UNREACHABLE_SERVERS
+    return REFUSED_CERTIFICATE if any(is_tls_error(error) for error in errors) else UNREACHABLE_SERVERS
 
 
 class _Report(NamedTuple):

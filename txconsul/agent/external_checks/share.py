@@ -33,7 +33,7 @@ from txconsul.door.method_registry import call_method
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints import txn
 from txconsul.endpoints.catalog.external_checks import share_checks
-from txconsul.errors import TxconsulError, Unavailable
+from txconsul.errors import TxconsulError, Unavailable, is_unknown_method
 from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import Job
@@ -148,7 +148,7 @@ class ExternalCheckShare(Service):
         except DeferredTimeout:
             raise Unavailable("the leader does not respond") from None
         except TxconsulError as error:
-            if str(error).endswith(f"can't find method {share_checks.name}"):
+            if is_unknown_method(error, share_checks.name):
                 raise Unavailable("external_checks needs newer servers: one runs Consul or an older txconsul") from None
             raise
 

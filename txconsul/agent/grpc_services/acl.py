@@ -12,9 +12,8 @@ from msgspec.structs import replace
 from txconsul.agent.grpc_services.calls import Request, unary, with_status
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.door.method_registry import call_method
-from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.login import login, logout
-from txconsul.errors import BadRequest, InvalidRequest, PermissionDenied
+from txconsul.errors import BadRequest, InvalidRequest, PermissionDenied, is_acl_not_found
 from txconsul.grpc.server import GRPCError, Serve, StatusCode
 from txconsul.interfaces import ICaller
 from txconsul.language.go.quote import quote
@@ -54,7 +53,7 @@ class ACLService:
         try:
             token = await call_method(self._door.call, login, record, replace(context, token=""))
         except PermissionDenied as error:
-            if ACLNotFound.text in str(error):
+            if is_acl_not_found(error):
                 raise BadRequest(f"auth method {quote(request.auth_method)} not found") from None
             raise
         except InvalidRequest as error:
@@ -72,6 +71,6 @@ class ACLService:
         try:
             await call_method(self._door.call, logout, record, replace(context, token=""))
         except PermissionDenied as error:
-            if ACLNotFound.text not in str(error):  # a repeated logout succeeds
+            if not is_acl_not_found(error):  # a repeated logout succeeds
                 raise
         return _MESSAGES["LogoutResponse"]()

@@ -16,8 +16,14 @@ from txconsul.agent.timers import cancel
 from txconsul.caching.entry import CacheEntry
 from txconsul.door.door_context import Ask
 from txconsul.door.read_responses import ReadResponse
-from txconsul.door.token_resolver import ACLNotFound
-from txconsul.errors import InvalidRequest, RequestRefused, StoredDataDropped, TooManyRequests, TxconsulError
+from txconsul.errors import (
+    InvalidRequest,
+    RequestRefused,
+    StoredDataDropped,
+    TooManyRequests,
+    TxconsulError,
+    is_acl_not_found,
+)
 from txconsul.records.query import QueryOptions, ReadRequest
 from txconsul.rpc_api.remote_errors import HOP
 
@@ -111,7 +117,7 @@ class EntryStorage:
         error = failure.value
         if is_refusal(error, entry):
             cancel(self._loading.get(entry))
-            deleted = self.responses.delete(key, entry.request[1], is_token_unknown=ACLNotFound.text in str(error))
+            deleted = self.responses.delete(key, entry.request[1], is_token_unknown=is_acl_not_found(error))
             return deleted.addCallback(lambda _: failure)
         if entry.fetch and not entry.index and entry not in self._loading:  # a cancelled fetch may have stored one
             self.on_added(entry)

@@ -22,9 +22,9 @@ from txconsul.agent.tokens.agent_tokens import DEFAULT_KINDS, AgentTokens, kind_
 from txconsul.backoff import Backoff
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.door.token_resolver import ACLNotFound, RootDenied
+from txconsul.door.token_resolver import RootDenied
 from txconsul.endpoints.acl import queries, tokens
-from txconsul.errors import BadRequest, ConfigurationError, TxconsulError, Unavailable
+from txconsul.errors import BadRequest, ConfigurationError, TxconsulError, Unavailable, is_acl_not_found
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import (
     BY_SECRET,
@@ -196,7 +196,7 @@ class DefaultTokenGuard(Service):
 
 def _require_unknown(error: TxconsulError) -> None:
     """Raise L{Unavailable} unless a server's error says that there is no such token."""
-    if ACLNotFound.text not in str(error) and RootDenied.text not in str(error):
+    if not is_acl_not_found(error) and RootDenied.text not in str(error):
         raise Unavailable(str(error))
 
 

@@ -19,7 +19,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server, call_method
 from txconsul.endpoints.operator.timeline import datacenter_timeline, server_timeline
-from txconsul.errors import NoPathToDatacenter, NotFound, PermissionDenied, Unavailable, drop_frames
+from txconsul.errors import NoPathToDatacenter, NotFound, PermissionDenied, Unavailable, drop_frames, is_unknown_method
 from txconsul.records.operator.timeline import ServerTimeline, Timeline, TimelineRequest
 from txconsul.records.query import Context
 from txconsul.serf.messages import MemberStatus
@@ -118,7 +118,7 @@ class TimelineCollector:
 
 def _explain(errors: Sequence[BaseException]) -> BaseException:
     """The error to respond with, of those of all servers."""
-    lacking = [error for error in errors if "can't find method" in str(error) or NO_TIMELINE in str(error)]
+    lacking = [error for error in errors if is_unknown_method(error) or NO_TIMELINE in str(error)]
     if errors and len(lacking) == len(errors):
         return NotFound(NO_TIMELINE)
     for error in errors:

@@ -14,9 +14,8 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens.stored_tokens import StoredTokens
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl import tokens
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, is_acl_not_found
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
 from txconsul.records.query import Context, QueryOptions
@@ -58,7 +57,7 @@ class DeletedTokens(Service):
     def on_error(self, failure: Failure, context: Context) -> Failure | Deferred[Failure]:
         """Return the failure of a forwarded request. If its token was deleted, remove that from the disk first."""
         is_resolution = context.source == "acl"
-        if is_resolution or ACLNotFound.text not in str(failure.value) or not self._stored.has(context.token):
+        if is_resolution or not is_acl_not_found(failure.value) or not self._stored.has(context.token):
             return failure
         return Deferred.fromCoroutine(self._renew(context.token)).addCallback(lambda _: failure)
 
@@ -79,6 +78,6 @@ class DeletedTokens(Service):
                 if (await call_method(self._ask, tokens.token, request, Context(source="acl"))).value.token is not None:
                     continue
             except TxconsulError as error:
-                if ACLNotFound.text not in str(error):
+                if not is_acl_not_found(error):
                     continue
             await self._renew(secret)

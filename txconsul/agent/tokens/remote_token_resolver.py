@@ -45,6 +45,7 @@ from txconsul.errors import (
     TxconsulError,
     Unavailable,
     drop_frames,
+    is_acl_not_found,
 )
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -547,7 +548,7 @@ class RemoteTokenResolver:
         message = str(reason.value)
         if _is_refusal(reason.value):
             self._cache.pop(token)
-            return Failure(ACLNotFound()) if ACLNotFound.text in message else reason
+            return Failure(ACLNotFound()) if is_acl_not_found(message) else reason
         if ACLDisabled.text in message:
             self._log.logger.debug("ACLs disabled on servers, will retry: seconds={seconds}", seconds=DISABLED_SECONDS)
             self._disabled_until = self._seconds() + DISABLED_SECONDS
@@ -577,4 +578,4 @@ def _cancel_timer(result: Failure | None, timer: IDelayedCall) -> Failure | None
 
 
 def _is_refusal(error: BaseException | None) -> bool:
-    return isinstance(error, PermissionDenied) or ACLNotFound.text in str(error)
+    return isinstance(error, PermissionDenied) or is_acl_not_found(error)

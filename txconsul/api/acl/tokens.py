@@ -36,7 +36,7 @@ from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import tokens
 from txconsul.endpoints.acl.tokens import BOOTSTRAP_REFUSED
-from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError
+from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError, is_acl_not_found
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.records.acl import requests as acl_requests
@@ -95,7 +95,7 @@ def delete_action(method: Method[R, object], what: str, build: Callable[[API, Ro
     """
 
     def translate_error(reason: Failure) -> Failure:
-        if "ACL not found" in str(reason.value):
+        if is_acl_not_found(reason.value):
             raise NotFound(f"Cannot find {what} to delete")
         return reason
 

@@ -14,7 +14,7 @@ from txconsul.door.method_registry import Method
 from txconsul.endpoints.catalog.check_changes import check_changes
 from txconsul.endpoints.catalog.external_checks import not_run
 from txconsul.endpoints.catalog.failing import failing
-from txconsul.errors import BadRequest, NotFound, TxconsulError
+from txconsul.errors import BadRequest, NotFound, TxconsulError, is_unknown_method
 from txconsul.http.request import Request
 from txconsul.records.catalog.failing import ROWS_DEFAULT, ROWS_MAX, FailingRequest
 
@@ -42,7 +42,7 @@ def _action(method: Method[FailingRequest, Any], what: str) -> Action:
 
     def explain_missing_method(failure: Failure) -> Failure:
         """Respond as an agent without this path does. A status 500 would look like an outage."""
-        if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method.name}"):
+        if failure.check(TxconsulError) and is_unknown_method(failure.value, method.name):
             raise NotFound(f"The server has no {what}: it runs Consul or an older txconsul")
         return failure
 

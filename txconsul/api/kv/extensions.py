@@ -33,7 +33,7 @@ from txconsul.endpoints.kv import keys as kv
 from txconsul.endpoints.kv import pages, replication_status
 from txconsul.endpoints.kv.keys import EXPIRY_CONDITION
 from txconsul.endpoints.kv.pages import PAGE_KEYS_MAX
-from txconsul.errors import BadRequest, NotFound, NotYetUpgraded, TxconsulError
+from txconsul.errors import BadRequest, NotFound, NotYetUpgraded, TxconsulError, is_unknown_method
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import BadDuration, parse_duration
@@ -111,7 +111,7 @@ def call_extension(
     """
 
     def explain(failure: Failure) -> Failure:
-        if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method.name}"):
+        if failure.check(TxconsulError) and is_unknown_method(failure.value, method.name):
             raise error(unsupported)
         return failure
 

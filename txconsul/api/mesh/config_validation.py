@@ -16,7 +16,7 @@ from txconsul.api.route_definition import Route, datacenter
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import config_entries
-from txconsul.errors import BadRequest, TxconsulError
+from txconsul.errors import BadRequest, TxconsulError, is_unknown_method
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.hcl.key_line_numbers import line_prefix
@@ -60,7 +60,7 @@ async def _validate(api: API, call: RouteCall, body: bytes) -> HTTPResponse:
     try:
         primary = await call_method(api.door.call, config_entries.validate, change, call.context)
     except TxconsulError as error:
-        if not str(error).endswith(f"can't find method {config_entries.validate.name}"):
+        if not is_unknown_method(error, config_entries.validate.name):
             raise
         primary = ""  # servers of Consul or of an older release check an entry only when it is written
     result = {"Checked": bool(primary), "Entry": entry.normalize(), "PrimaryDatacenter": primary}

@@ -26,7 +26,7 @@ from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import objects
 from txconsul.endpoints.acl import tokens as token_methods
 from txconsul.endpoints.acl.changes import list_changes
-from txconsul.errors import TxconsulError, UnknownMethod
+from txconsul.errors import TxconsulError, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.acl.initialization import INITIAL_DESCRIPTION
@@ -363,7 +363,7 @@ class _ACLReplicator(Replicator[Item]):
         try:
             return await call_datacenter(server, list_changes, request)
         except TxconsulError as error:
-            if not str(error).endswith(str(UnknownMethod(list_changes.name))):
+            if not is_unknown_method(error, list_changes.name):
                 raise
         self._is_missing_until = server.clock.seconds() + MISSING_METHOD_SECONDS
         return None

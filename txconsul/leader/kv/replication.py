@@ -20,7 +20,7 @@ from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.kv import replication_status
 from txconsul.endpoints.kv.keys import get as get_entry
 from txconsul.endpoints.kv.keys import list_ as list_entries
-from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.errors import InvalidRequest, TxconsulError, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
 from txconsul.leader.replication import (
@@ -238,7 +238,7 @@ class KeyReplicator(Replication):
             except TxconsulError as error:
                 if path[-1] != self.datacenter:
                     continue  # it runs Consul, or is down, which is no reason to stop
-                if "can't find method" in str(error):
+                if is_unknown_method(error):
                     return True
                 raise
             for other in others:

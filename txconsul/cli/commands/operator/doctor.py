@@ -11,6 +11,7 @@ from typing import Any
 from txconsul.cli.api_client import AgentUnreachable, ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
+from txconsul.errors import is_acl_not_found, is_unknown_method
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, Flag
 
@@ -110,7 +111,7 @@ def _verify_state(call: Call) -> int:
         try:
             comparison = call.client().call("PUT", "/v1/txconsul/verify-state").fields()
         except StatusError as error:
-            if error.status == 404 or "can't find method" in str(error):
+            if error.status == 404 or is_unknown_method(error):
                 raise Failed(_CANNOT_COMPARE) from None
             raise
     compared, differences = comparison.get("Compared") or [], comparison.get("Differences") or []
@@ -200,7 +201,7 @@ def _since(since: str, now: str, began_earlier: bool = False) -> str:
 
 
 def _print_refusal(call: Call, error: str) -> None:
-    if "ACL not found" in error:
+    if is_acl_not_found(error):
         call.print(paragraph("1. ", f"The token of this command does not exist, or has expired: {error}"))
     else:
         call.print(paragraph("1. ", f"The token of this command lacks the permission operator:read: {error}"))

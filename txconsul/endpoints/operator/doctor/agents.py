@@ -15,6 +15,7 @@ from txconsul.endpoints.operator.doctor.wording import (
     only_name,
     plain_error,
 )
+from txconsul.errors import is_acl_not_found
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.doctor import (
     AGENT,
@@ -38,8 +39,6 @@ CLOCK_MAX = 2 * SECOND
 CLOCK_HARMFUL = 60 * SECOND
 #: A disk is nearly full if less than this share and less than this number of bytes is free.
 FREE_SHARE, FREE_BYTES = 0.05, 1 << 30
-#: The error for a token that was deleted, or has expired.
-_UNKNOWN_TOKEN = "ACL not found"
 #: These jobs fail as a whole if the agent's token does not exist.
 _WITH_AGENT_TOKEN = ("anti_entropy", "coordinates_send")
 
@@ -190,7 +189,7 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
     """
     refused = dict(report.refused)
     for job in report.jobs or ():
-        if job.name in _WITH_AGENT_TOKEN and job.is_failing and _UNKNOWN_TOKEN in job.last_error:
+        if job.name in _WITH_AGENT_TOKEN and job.is_failing and is_acl_not_found(job.last_error):
             refused.setdefault(f"node={report.node}", job.last_error)
     of_node = [about for about in refused if about.startswith("node=")]
     for subjects in (of_node, [about for about in refused if about not in of_node]):
@@ -205,7 +204,7 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
             title, (action, commands) = f"The token of a service or check at {report.node}", service_token_advice()
         yield Finding(
             problem="missing-permission",
-            title=f"{title} {'does not exist' if _UNKNOWN_TOKEN in error else 'lacks a permission'}",
+            title=f"{title} {'does not exist' if is_acl_not_found(error) else 'lacks a permission'}",
             cause=f"{report.node} may not write {subjects[0]} to the catalog: {error}.{more}",
             action=action,
             commands=commands,
@@ -221,7 +220,7 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
 def _agent_token_advice(report: AgentReport, datacenter: str, error: str) -> tuple[str, tuple[str, ...]]:
     """Return the advice for a refused agent token, and the commands in the advice."""
     use = SET_AGENT_TOKEN
-    if _UNKNOWN_TOKEN not in error and not error.partition(": ")[2].startswith("anonymous token"):
+    if not is_acl_not_found(error) and not error.partition(": ")[2].startswith("anonymous token"):
         return f"Give the agent's token this permission, or the agent another token: {use}", (use,)
     create = f"txconsul acl token create -node-identity {shlex.quote(f'{report.node}:{datacenter}')}"
     return f"Create a token with {create}, then run on {report.node}: {use}", (create, use)

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from txconsul.endpoints.operator.doctor import conditions
 from txconsul.endpoints.operator.doctor.measured.links import behind_bad_links
 from txconsul.endpoints.operator.doctor.wording import is_timeout, join_names
+from txconsul.errors import is_tls_error
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
     CERTIFICATES,
@@ -27,8 +28,8 @@ from txconsul.records.operator.doctor import (
 PINGS_MIN = 3
 #: The transports that are known to send gossip by UDP. Older agents name none.
 _UDP_TRANSPORTS = ("", "direct", "twisted")
-#: How errors of TLS begin, and those that the other side has sent.
-_TLS, _REMOTE_TLS = "tls: ", "remote error: tls: "
+#: How an error of TLS begins that the other side has sent.
+_REMOTE_TLS = "remote error: tls: "
 _RELOAD = "txconsul reload"
 _GOSSIP_PORT = "the gossip port (ports.serf_lan, 8301 by default)"
 
@@ -116,7 +117,7 @@ def _tls_faults(examination: Examination) -> list[_Fault]:
     own = examination.reports[0]
     errors = [(report, port.node, port.address, port.error) for report in examination.reports for port in report.closed]
     errors += [(own, server.node, server.address, server.error) for server in examination.silent]
-    return [_Fault(*error) for error in errors if _TLS in error[-1]]
+    return [_Fault(*error) for error in errors if is_tls_error(error[-1])]
 
 
 def _owner(fault: _Fault) -> str:
@@ -161,7 +162,7 @@ def _network_faults(report: AgentReport, pinged: set[str]) -> Iterator[_Fault]:
     connected = {link.node for link in report.links if link.responds and not link.datacenter}
     for port in report.closed:
         is_slow = port.purpose == RPC_PURPOSE and port.node in connected and is_timeout(port.error)
-        if _TLS not in port.error and not is_slow:
+        if not is_tls_error(port.error) and not is_slow:
             text = f"{report.node} cannot connect to {port.node} at TCP {port.address} ({port.purpose}): {port.error}"
             yield _Fault(report, port.node, port.address, text)
     for node, pings in report.unanswered.items():

@@ -12,6 +12,7 @@ from txconsul.endpoints.operator.doctor.separate_clusters import check_separate_
 from txconsul.endpoints.operator.doctor.server_summary import best_report, failure_tolerance, lags, voters_of
 from txconsul.endpoints.operator.doctor.warnings import WARNINGS
 from txconsul.endpoints.operator.doctor.wording import force_leave, join_names, only_name
+from txconsul.errors import is_tls_error
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.client_problems import OUTSIDE_GROUP
 from txconsul.records.operator.doctor import (
@@ -149,7 +150,7 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
 def _with_blocked_port(report: AgentReport, servers: Sequence[ServerSummary]) -> str:
     """Return the addresses of the servers that accept gossip, but no connection for RPC."""
     closed = [port.node for port in report.closed]
-    only = {port.address for port in report.closed if closed.count(port.node) == 1 and "tls: " not in port.error}
+    only = {port.address for port in report.closed if closed.count(port.node) == 1 and not is_tls_error(port.error)}
     return ", ".join([server.address for server in servers if server.address in only])
 
 
