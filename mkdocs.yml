@@ -56,6 +56,7 @@ nav:
       - docs/metrics.md
       - docs/troubleshooting.md
       - docs/upgrading.md
+      - docs/upgrading-older.md
       - docs/migrating.md
   - Use:
       - docs/services.md
@@ -103,9 +104,11 @@ nav:
           - docs/mesh/vault.md
           - docs/mesh/datacenters.md
           - docs/mesh/extensions.md
+          - docs/mesh/envoy-variables.md
           - docs/mesh/troubleshooting.md
       - docs/peering.md
       - docs/cli.md
+      - docs/commands.md
   - Python:
       - docs/client.md
       - docs/client-features.md

@@ -65,7 +65,7 @@ class PageTests(SynchronousTestCase):
         """The index in the repository has the routes and the permissions that an agent has today."""
         stored = (ROOT / "docs/reference/index.md").read_text().splitlines()
         differing = set(stored) ^ set(make_index(with_examples(), has_pages=False).splitlines())
-        self.assertEqual(sorted(differing), [], "run: python -m http_reference --index docs/reference")
+        self.assertEqual(sorted(differing), [], "run script/generate")
 
     def test_example(self) -> None:
         """A route has its permission, a command and its response."""

@@ -1,7 +1,7 @@
 """
 Which packages may import which others: the architecture, as a test.
 
-The table is the project's; `python -m tests.test_layers` prints it for the documentation.
+The table is the project's; `script/generate` writes it into the documentation.
 """
 
 from __future__ import annotations
@@ -316,9 +316,9 @@ class LayerTests(SynchronousTestCase):
         self.assertEqual(wrong, [])
 
     def test_tourShowsTheTable(self) -> None:
-        """The documentation has the table that C{python -m tests.test_layers} prints."""
+        """The documentation has the table that C{script/generate} writes."""
         (tour,) = PACKAGE.parent.glob("docs/**/tour.md")
-        self.assertIn(table(), tour.read_text())
+        self.assertTrue(table() in tour.read_text(), "run script/generate")
 
 
 def table() -> str:
@@ -329,7 +329,3 @@ def table() -> str:
         beyond = "".join(f"; {name} also {', '.join(BEYOND[name])}" for name in names if name in BEYOND)
         rows.append(f"| {number} | {', '.join(names)} | {layers}{beyond} |")
     return "\n".join(rows)
-
-
-if __name__ == "__main__":
-    print(table())

@@ -7,6 +7,7 @@ from typing import Annotated
 
 from tests import ROOT
 from tests.agent.configuring import ConfigurationTestCase
+from tests.generated_pages import settings_tables
 from txconsul.agent.unsupported_settings import keys_without_effect
 from txconsul.configuration.schema import SETTINGS, keys
 from txconsul.configuration.setting_declaration import (
@@ -17,7 +18,6 @@ from txconsul.configuration.setting_declaration import (
     section,
     setting,
 )
-from txconsul.configuration.settings_reference import reference
 from txconsul.configuration.value_types import BOOL, DURATION, INT, STRING
 
 DOCUMENT = ROOT / "docs" / "configuration.md"
@@ -83,10 +83,7 @@ class EffectTests(ConfigurationTestCase):
 
     def test_documented(self) -> None:
         """The document ends with the tables as they are now."""
-        self.assertTrue(
-            DOCUMENT.read_text(encoding="utf-8").endswith(reference()),
-            "replace the tables by what python -m txconsul.configuration.settings_reference prints",
-        )
+        self.assertTrue(DOCUMENT.read_text(encoding="utf-8").endswith(settings_tables()), "run script/generate")
 
     def test_examplesAreTaken(self) -> None:
         """The document's configurations are ones."""

@@ -6,7 +6,8 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.metrics.names import METRICS, help_of, table
+from tests.generated_pages import metrics_table
+from txconsul.metrics.names import METRICS, help_of
 
 DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "metrics.md"
 
@@ -18,7 +19,7 @@ class NameTests(SynchronousTestCase):
         """The document ends with the table as it is now."""
         if not DOCUMENT.is_file():
             self.skipTest("the documents are not here")
-        self.assertTrue(DOCUMENT.read_text(encoding="utf-8").endswith(table()), "print it anew: see the document")
+        self.assertTrue(DOCUMENT.read_text(encoding="utf-8").endswith(metrics_table()), "run script/generate")
 
     def test_kinds(self) -> None:
         """Every metric has one of three kinds, and a description."""

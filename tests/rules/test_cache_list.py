@@ -34,13 +34,17 @@ class CacheListTests(SynchronousTestCase):
         caching = [name for name, path in modules.items() if CACHING.search(path.read_text())]
         self.assertIn("door/cached_reads.py", caching)
         self.assertEqual(
-            [name for name in caching if f"`{name}`" not in self.tables and not name.startswith(OTHERS)], []
+            [name for name in caching if f"`{name}`" not in self.tables and not name.startswith(OTHERS)],
+            [],
+            "describe these caches in docs/internals/caching.md",
         )
 
     def test_names(self) -> None:
         """The caches of a server and a client agent are those of the table, each with a key and its invalidation."""
         rows = [line.split("|")[1:-1] for line in self.tables.splitlines() if re.match(r"\| `\w+` \|", line)]
-        self.assertTrue(all(cell.strip() for row in rows for cell in row[:5]))
+        self.assertTrue(
+            all(cell.strip() for row in rows for cell in row[:5]), "fill each cell in docs/internals/caching.md"
+        )
         with MemoryCluster(clients=1, configuration={"acl": {"enabled": True}}) as cluster:
             names = {cache.name for one in cluster.agents.values() for cache in one.agent.budget.caches}
-        self.assertEqual(names, {row[0].strip(" `") for row in rows})
+        self.assertEqual(names, {row[0].strip(" `") for row in rows}, "update the table in docs/internals/caching.md")

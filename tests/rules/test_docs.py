@@ -21,6 +21,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests import ROOT
 from tests.extending_page import public_names
+from tests.generated_pages import WHOLE_PAGES
 from tests.waiting import eventually
 from txconsul import __version__
 from txconsul.configuration import agent_flags, load
@@ -66,7 +67,7 @@ class LinkTests(SynchronousTestCase):
     def none_of(self, wrong: list[str]) -> None:
         """Fail with a list, one a line."""
         if wrong:
-            self.fail("\n".join(["not found:", *wrong]))
+            self.fail("\n".join(["correct or remove these references, whose targets do not exist:", *wrong]))
 
     def test_links(self) -> None:
         """Every relative link leads to a file, and to a heading if it names one."""
@@ -81,6 +82,11 @@ class LinkTests(SynchronousTestCase):
                 if not target.exists() or (anchor and anchor not in anchors(target)):
                     wrong.append(f"{page.relative_to(ROOT)}: {link}")
         self.none_of(wrong)
+
+    def test_generatedPages(self) -> None:
+        """The generated pages name what the code has now."""
+        outdated = [page for page, make in WHOLE_PAGES.items() if (ROOT / page).read_text("utf-8") != make()]
+        self.assertEqual(outdated, [], "run script/generate")
 
     def test_pagesNamedInCode(self) -> None:
         """Every page that a comment or docstring names exists."""
@@ -179,15 +185,19 @@ class VersionTests(SynchronousTestCase):
             self.skipTest("there is no documentation beside the tests")
         released = re.findall(r"^## (\S+) \(\d", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
         if list((ROOT / "docs" / "news").glob("[!.]*")) or __version__ != released[0]:
-            self.assertRegex(__version__, r"^\d+\.\d+\.\d+\.dev0$")
-            self.assertNotIn(__version__.removesuffix(".dev0"), released)
+            self.assertRegex(__version__, r"^\d+\.\d+\.\d+\.dev0$", "set __version__ to the next release, with .dev0")
+            self.assertNotIn(__version__.removesuffix(".dev0"), released, "this version is released: raise __version__")
 
     def test_unreleased(self) -> None:
         """Only the version in development may be marked as unreleased."""
         if not (ROOT / "CHANGELOG.md").is_file():
             self.skipTest("there is no documentation beside the tests")
         unreleased = re.findall(r"^## (\S+) \(unreleased\)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-        self.assertIn([f"{version}.dev0" for version in unreleased], ([], [__version__]))
+        self.assertIn(
+            [f"{version}.dev0" for version in unreleased],
+            ([], [__version__]),
+            "mark only the version in development as unreleased in CHANGELOG.md",
+        )
 
 
 class EventsTests(TestCase):

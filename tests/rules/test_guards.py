@@ -194,7 +194,7 @@ class GuardTests(SynchronousTestCase):
 
     def test_exceptions(self) -> None:
         """Each exception is still needed."""
-        self.assertEqual(sorted(OPTIONAL.keys() - found()), [])
+        self.assertEqual(sorted(OPTIONAL.keys() - found()), [], "remove these from OPTIONAL")
 
     def test_findsEachForm(self) -> None:
         """The check finds each way to make a guard optional, and accepts notifications and required arguments."""

@@ -88,7 +88,9 @@ class DeclarationTests(SynchronousTestCase):
     def test_kinds(self) -> None:
         """The table has exactly the kinds that are used."""
         used = {name for source in sources().values() for name in re.findall(r'\bJob\("(\w+)"', source)}
-        self.assertEqual(used, set(KINDS))
+        self.assertEqual(
+            used, set(KINDS), "give each job a row in KINDS of txconsul/metrics/jobs.py, and remove unused rows"
+        )
 
     def test_documented(self) -> None:
         """The manual lists each kind in its area."""
@@ -96,7 +98,9 @@ class DeclarationTests(SynchronousTestCase):
         section = page.partition("## Background jobs")[2].partition("\n## ")[0]
         rows = [re.findall(r"`(\w+)`", line) for line in section.splitlines() if line.startswith("| `")]
         listed = {name: area for area, *names in rows for name in names}
-        self.assertEqual(listed, {name: kind.area for name, kind in KINDS.items()})
+        self.assertEqual(
+            listed, {name: kind.area for name, kind in KINDS.items()}, "update the table of jobs in docs/operating.md"
+        )
 
 
 class ReportingMultiServiceTests(SynchronousTestCase):

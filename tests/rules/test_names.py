@@ -1,7 +1,7 @@
 """
 Names that others depend on: those on the wire and on disk, and the Python names that users import.
 
-They are in C{tests/rules/names}. C{python -m tests.rules.test_names} adds a new name; one that has gone breaks
+They are in C{tests/rules/names}. C{script/generate} adds a new name; one that has gone breaks
 programs, servers of other versions or stored data.
 """
 
@@ -88,15 +88,22 @@ class NamesTests(SynchronousTestCase):
     def test_wire(self) -> None:
         """Names and numbers on the wire and on disk stay, and new ones are recorded."""
         recorded, found = set((NAMES / "wire.txt").read_text().splitlines()), set(wire_names())
-        self.assertEqual(sorted(recorded - found), [], "no longer there")
-        self.assertEqual(sorted(found - recorded), [], "not in tests/rules/names: python -m tests.rules.test_names")
+        self.assertEqual(
+            sorted(recorded - found),
+            [],
+            "restore these names; if never released, delete them from tests/rules/names/wire.txt",
+        )
+        self.assertEqual(sorted(found - recorded), [], "run script/generate")
 
     def test_python(self) -> None:
         """Users can import what documentation names; renamed things with a DeprecationWarning."""
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", DeprecationWarning)
             for name in (NAMES / "python.txt").read_text().splitlines():
-                _find(name)
+                try:
+                    _find(name)
+                except (ImportError, AttributeError, KeyError) as error:
+                    self.fail(f"keep {name} working, with txconsul/deprecation.py if it was renamed: {error!r}")
 
     def test_classes(self) -> None:
         """Different classes have different names, so that a search or a traceback says which one is meant."""
@@ -104,8 +111,6 @@ class NamesTests(SynchronousTestCase):
         for module, path in modules().items():
             for name in re.findall(r"^ *class ([A-Z]\w*)[(:\[]", path.read_text("utf-8"), re.MULTILINE):
                 places[name].append(module)
-        self.assertEqual({name: found for name, found in places.items() if len(found) > 1}, PUBLIC_TWICE)
-
-
-if __name__ == "__main__":
-    (NAMES / "wire.txt").write_text("\n".join(wire_names()) + "\n")
+        self.assertEqual(
+            {name: found for name, found in places.items() if len(found) > 1}, PUBLIC_TWICE, "rename the new class"
+        )

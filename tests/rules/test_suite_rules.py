@@ -160,13 +160,17 @@ class SuiteTests(SynchronousTestCase):
         """No test measures time, and each exception is still needed."""
         timed = found(measurements, "tests")
         self.assertEqual([one for one in timed if one[0] not in TIMED], [], "count with tests/counting.py")
-        self.assertEqual({path for path, _ in timed}, set(TIMED))
+        self.assertEqual({path for path, _ in timed}, set(TIMED), "remove from TIMED what no longer measures time")
 
     def test_date(self) -> None:
         """No test in memory reads the real date, and each exception is still needed."""
         dated = found_in_memory(real_dates)
         self.assertEqual([one for one in dated if one[0] not in DATED], [], "use a simulated clock, or openssl_time")
-        self.assertEqual(sorted(path for path, _ in dated), sorted(DATED))
+        self.assertEqual(
+            sorted(path for path, _ in dated),
+            sorted(DATED),
+            "each file in DATED may read the date once: remove the other reads, or its entry",
+        )
 
     def test_limits(self) -> None:
         """No test gives another process only seconds, in which it may get no CPU."""

@@ -58,7 +58,7 @@ class SystemCallTests(SynchronousTestCase):
             for name in system_calls(path.read_text())
             if name not in EXCEPTIONS.get(module, ())
         ]
-        self.assertEqual(wrong, [])
+        self.assertEqual(wrong, [], "move the call to txconsul/system, with a fallback for other systems")
 
     def test_search(self) -> None:
         """Each form is found."""

@@ -1,7 +1,7 @@
 """
 Every metric with its type, labels and meaning: the help texts of Prometheus and the table in docs/metrics.md.
 
-C{python -m txconsul.metrics.names} prints that table. Add a row here for each new metric.
+C{script/generate} writes that table. Add a row here for each new metric.
 """
 
 from __future__ import annotations
@@ -365,19 +365,3 @@ def help_of(name: str) -> str | None:
     """The description of a metric, for Prometheus; None if it is unknown."""
     row = row_of(name)
     return None if row is None else METRICS[row].help.replace("C{", "").replace("}", "")
-
-
-def table() -> str:
-    """The table at the end of docs/metrics.md."""
-    rows: dict[Described, list[str]] = {}  # metrics with the same description share a row
-    for name, metric in METRICS.items():
-        rows.setdefault(metric, []).append(f"`{name}`")
-    lines = ["| metric | type and labels | meaning |", "|---|---|---|"]
-    for metric, names in rows.items():
-        kind = ", ".join([metric.kind, *(f"`{label}`" for label in metric.labels.split())])
-        lines.append(f"| {', '.join(names)} | {kind} | {metric.help.replace('C{', '`').replace('}', '`')} |")
-    return "\n".join(lines) + "\n"
-
-
-if __name__ == "__main__":
-    print(table(), end="")

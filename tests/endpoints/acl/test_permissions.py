@@ -442,7 +442,8 @@ class RightsTests(SynchronousTestCase):
                 continue
             answer = self.ask(method, "all")
             self.assertFalse(isinstance(answer, Exception), f"{method}: {answer}")
-            self.assertIn("hush", text_of(answer), method)
+            hint = f"give {method} a request in REQUESTS that returns data named hush, or add it to _WITHOUT_WORDS"
+            self.assertIn("hush", text_of(answer), hint)
 
     def test_unknown(self) -> None:
         """An unknown token has no permissions at all."""

@@ -1,10 +1,13 @@
-"""The tables of docs/configuration.md: C{python -m txconsul.configuration.settings_reference} prints them."""
+"""The tables and lists of the manual that follow from the code. C{script/generate} writes them."""
 
 from __future__ import annotations
 
+from txconsul.cli.command_table import COMMANDS
 from txconsul.configuration.schema import SETTINGS
 from txconsul.configuration.setting_declaration import Setting
 from txconsul.configuration.value_types import Scalar
+from txconsul.connect.envoy_variables import HARMLESS
+from txconsul.metrics.names import METRICS, Described
 
 
 def _format_default(setting: Setting) -> str:
@@ -23,7 +26,7 @@ def _as_code(value: object) -> str:
     return f"`{str(value).lower() if isinstance(value, bool) else value}`"
 
 
-def reference() -> str:
+def settings_tables() -> str:
     """Settings with an effect as a table, and the names of all others."""
     rows: dict[tuple[str, str], list[str]] = {}  # settings with the same effect and default share a row
     unused: dict[str, list[str]] = {}
@@ -43,5 +46,43 @@ def reference() -> str:
     return "\n".join(lines) + "\n"
 
 
-if __name__ == "__main__":
-    print(reference(), end="")
+def metrics_table() -> str:
+    """The table at the end of docs/metrics.md."""
+    rows: dict[Described, list[str]] = {}  # metrics with the same description share a row
+    for name, metric in METRICS.items():
+        rows.setdefault(metric, []).append(f"`{name}`")
+    lines = ["| metric | type and labels | meaning |", "|---|---|---|"]
+    for metric, names in rows.items():
+        kind = ", ".join([metric.kind, *(f"`{label}`" for label in metric.labels.split())])
+        lines.append(f"| {', '.join(names)} | {kind} | {metric.help.replace('C{', '`').replace('}', '`')} |")
+    return "\n".join(lines) + "\n"
+
+
+def commands_page() -> str:
+    """Return the page that lists all commands."""
+    lines = [
+        "# All commands",
+        "",
+        "`txconsul COMMAND -h` lists a command's flags. [Command line](cli.md) describes what all commands share.",
+        "",
+        "| command | what it does |",
+        "|---|---|",
+        *(f"| `{' '.join(words)}` | {row.synopsis} |" for words, row in sorted(COMMANDS.items()) if row.target),
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def envoy_variables_page() -> str:
+    """Return the page that lists the safe variables of Envoy."""
+    lines = [
+        "# Safe variables of Envoy",
+        "",
+        "These variables need no [extra permission](extensions.md#permissions) in headers and access logs.",
+        "",
+        ",\n".join(f"`{name}`" for name in sorted(HARMLESS)),
+    ]
+    return "\n".join(lines) + "\n"
+
+
+#: The pages that are generated as a whole, by their paths.
+WHOLE_PAGES = {"docs/commands.md": commands_page, "docs/mesh/envoy-variables.md": envoy_variables_page}

@@ -1,0 +1,1 @@
+The manual has a list of all commands.
