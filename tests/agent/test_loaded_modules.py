@@ -77,6 +77,22 @@ print(*sys.modules)
         }
         self.assertEqual(loaded & unwanted, set())
 
+    @slow
+    def test_ports(self):
+        """An agent with a gRPC port loads the code for Envoys before its start, so no turn waits for that."""
+        code = """
+import sys
+from twisted.internet import reactor
+from txconsul.configuration import AgentFlags, load
+from txconsul.agent.lifecycle.startup import assemble
+from txconsul.agent.lifecycle.startup_validation import validate_configuration
+flags = AgentFlags(hcl=[f'bind_addr = "127.0.0.1" data_dir = "{sys.argv[1]}"', "ports { grpc = 8502 }"])
+assemble(validate_configuration(load(flags, for_start=True), reactor), reactor, reactor.stop)
+print(*sys.modules)
+"""
+        loaded = output_of(code, str(Path(self.mktemp()).absolute())).split()
+        self.assertIn("txconsul.agent.mesh.xds_server", loaded)
+
     def test_all_methods(self):
         """The modules that the table of methods leaves out declare none."""
         code = f"from txconsul.endpoints.methods import METHODS as m; print(len(m)); import {', '.join(NOT_IMPORTED)}"

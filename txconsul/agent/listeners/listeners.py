@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator
 from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -158,8 +157,6 @@ class Listeners:
         for address in wildcard_last(config.http_addresses):
             await self._ports.listen("HTTP", address, http)
         if config.https_addresses:
-            if not config.http.disable_http2:
-                import_module("txconsul.http.http2_connection")  # the first client would wait for the disk
             self._https = HTTPSOptions(config, self._tls.issued_identity)
             has_certificate = config.tls.https.cert_file or config.is_secured
             if self._server is not None and config.connect.enabled and not has_certificate:

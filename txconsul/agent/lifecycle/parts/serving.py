@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property, partial
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred, succeed
@@ -27,6 +28,7 @@ from txconsul.agent.lifecycle.reloading import Reloading
 from txconsul.agent.links import transports_in_use
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.http import http_routes, http_settings
+from txconsul.agent.listeners.https import serves_envoys
 from txconsul.agent.listeners.listeners import Listeners
 from txconsul.agent.mesh.subscription_streams import SubscriptionStreams
 from txconsul.agent.monitoring.debug_config import CurrentDebugConfig
@@ -147,6 +149,12 @@ class ServingParts:
     def _make_listeners(self, api: APIDispatcher, auditing: Auditing, introspection: Introspection) -> Listeners:
         basic, cluster, requests = self._basic, self._cluster, self._requests
         configuration = basic.configuration
+        # These imports take long. When the ports open, gossip and Raft already run, and would wait for them.
+        if configuration.grpc_addresses or serves_envoys(configuration):
+            for name in ("mesh.xds_server", "mesh.proxy_sources", "mesh.registered_proxies", "public_grpc"):
+                import_module(f"txconsul.agent.{name}")
+        if configuration.https_addresses and not configuration.http.disable_http2:
+            import_module("txconsul.http.http2_connection")
         return Listeners(
             configuration,
             basic.network,
