@@ -1,4 +1,4 @@
-"""The commands and programs on the pages about keys, sessions and ACLs, with default deny."""
+"""The commands and programs on the pages about keys, sessions, ACLs and balancing, with default deny."""
 
 from __future__ import annotations
 
@@ -53,4 +53,8 @@ class BasicsTests(PageTestCase):
 
     def test_tokens(self):
         self.exported["CONSUL_HTTP_TOKEN"] = MANAGEMENT
-        self.run_examples(self.page.read_text().partition("## Give a program a token")[2].partition("\n## ")[0], 4)
+        self.run_examples(self.page.read_text().partition("## Give a program a token")[2].partition("\n## ")[0], 8)
+
+    def test_balancing(self):
+        self.exported["CONSUL_HTTP_TOKEN"] = MANAGEMENT
+        self.assertEqual(self.follow((ROOT / "docs" / "mesh" / "traffic.md").read_text()), 1)

@@ -67,6 +67,27 @@ class TourTests(PageTestCase):
         self.stopped(self.process)
 
 
+class ServicesTests(PageTestCase):
+    """The first commands of docs/services.md."""
+
+    page, programs = ROOT / "docs" / "services.md", ("curl", "dig")
+
+    def test_dailyWork(self) -> None:
+        """Instances are registered, found and deregistered."""
+        self.host, self.port = self.own_address()
+        dns_host, dns_port = self.own_address()
+        site_host, site_port = self.own_address()
+        self.places = {
+            "localhost:8500": f"{self.host}:{self.port}",
+            "@127.0.0.1 -p 8600": f"@{dns_host} -p {dns_port}",
+            "127.0.0.1:8080": f"{site_host}:{site_port}",
+            "127.0.0.1 8080": f"{site_host} {site_port}",
+        }
+        self.started(addresses={"http": self.host, "dns": dns_host}, ports={"http": self.port, "dns": dns_port})
+        text = self.page.read_text().partition("\n## Health checks\n")[0]
+        self.assertEqual(self.follow(text.replace("server1.node", "one.node")), 8)
+
+
 class DatacenterTests(PageTestCase):
     """Three servers and a client."""
 

@@ -102,6 +102,19 @@ class TrafficTests(MeshTestCase):
 class ManualTests(MeshTestCase):
     """The examples of docs/mesh."""
 
+    def test_balanceByHeader(self) -> None:
+        """Each user's requests reach one of the instances."""
+        cluster = self.cluster
+        cluster.write(Kind="service-defaults", Name="api", Protocol="http")
+        cluster.write(*(text for text in examples("traffic.md", "Balance requests").entries() if "x-user" in text))
+        cluster.allow("web", "api")
+        for name in ("api-1", "api-2"):
+            cluster.service("api", ID=name)
+        upstream = cluster.service("web", upstreams=["api"]).upstreams["api"]
+        for name in ("api-1", "api-2"):
+            self.assertEventually(lambda: upstream.get("/").application, name)
+        self.assertEqual(len({upstream.get("/", {"x-user": "ann"}).application for _ in range(20)}), 1)
+
     def test_routeAndSplit(self) -> None:
         """A path leads to another service, and both versions get the other requests."""
         cluster = self.cluster

@@ -138,3 +138,4 @@ class DatacentersTests(SynchronousTestCase):
         with_servers, without_servers = (line for line in output if "SerialNumber" in line)
         self.assertEqual(without_servers, with_servers)
         self.check("txconsul kv get greeting", "hello")
+        self.check("ls examples/local", "client.hcl", "dc1.hcl", "dc2.hcl")
