@@ -412,7 +412,7 @@ class RenewalTests(_AgentTestCase):
         """It never calls itself, and has one request at a time. It joins the stored addresses of the others."""
         self.begin(ServerAddresses(name="s3", rpc="10.1.2.3:8300"), self.S2, version="")
         self.responses[self.S2.rpc] = Deferred()
-        self.pools.join.assert_called_once_with([self.S2.lan])
+        self.pools.join.assert_called_once_with([self.S2.lan], takes_turns=True)
         self.assertEqual(self.result(self.renewal.gossip_addresses()), [("10.0.0.1", 8301)])
         self.clock.advance(CHECK_SECONDS)
         self.renewal.on_tls_error(SimpleNamespace(datacenter=""))
