@@ -172,7 +172,7 @@ def recover(call: Call) -> None:
     from txconsul.system.owners import explain_denial
 
     try:
-        recover_directory(call, Path(path).absolute())
+        recover_directory(call, Path(path).absolute(), call.flags["backend-option"])
     except PermissionError as error:
         raise Failed(explain_denial(error.filename or path)) from None
     except TxconsulError as error:

@@ -23,13 +23,13 @@ from txconsul.storage.disk_thread import Inline
 from txconsul.system.owners import as_owner
 
 
-def recover_directory(call: Call, path: Path) -> None:
+def recover_directory(call: Call, path: Path, backend_options: dict[str, str]) -> None:
     """Show a server's data, and write its peers file for C{-alone}. Root does that as the directory's owner."""
     with as_owner(path) as reachable:
         if not (reachable / "format").exists():
             raise Failed(f"{path} is no data directory of txconsul")
         name = stored_backend(DataDirectory(reachable)) or BUILT_IN
-    backend = find_backend(name, call.flags["backend-option"])  # it imports plugins
+    backend = find_backend(name, backend_options)  # it imports plugins
     with as_owner(path) as reachable:
         directory = DataDirectory(reachable)
         directory.open()
