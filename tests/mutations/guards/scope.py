@@ -68,8 +68,12 @@ def declared(root: Path) -> dict[str, Probed]:
     return modules
 
 
-def changed_since_release(root: Path) -> list[Mutant]:
-    """Return the mutants that the last release did not have in a function of the same name, in whichever file."""
+def changed_since_release(root: Path, release: str = "") -> list[Mutant]:
+    """
+    Return the mutants that a release did not have in a function of the same name, in whichever file.
+
+    @param release: its commit; by default, that of the last release.
+    """
 
     def git(*arguments: str) -> str:
         return subprocess.run(["git", *arguments], cwd=root, check=True, capture_output=True, text=True).stdout
@@ -77,7 +81,7 @@ def changed_since_release(root: Path) -> list[Mutant]:
     def changed(kinds: str) -> list[str]:
         return git("diff", "--name-only", "--no-renames", f"--diff-filter={kinds}", release, "txconsul/*.py").split()
 
-    release = git("log", "-1", "--format=%H", "-G^RELEASE_DATE", "txconsul/__init__.py").strip()
+    release = release or git("log", "-1", "--format=%H", "-G^RELEASE_DATE", "txconsul/__init__.py").strip()
     old = {
         (mutant.function, mutant.change)
         for path in changed("DM")
