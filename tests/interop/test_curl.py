@@ -85,7 +85,7 @@ class ServicesTests(PageTestCase):
         }
         self.started(addresses={"http": self.host, "dns": dns_host}, ports={"http": self.port, "dns": dns_port})
         text = self.page.read_text().partition("\n## Health checks\n")[0]
-        self.assertEqual(self.follow(text.replace("server1.node", "one.node")), 8)
+        self.assertEqual(self.follow(text.replace("server1.node", "one.node")), 9)
 
 
 class DatacenterTests(PageTestCase):
