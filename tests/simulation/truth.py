@@ -59,7 +59,7 @@ _CACHEABLE = re.compile(
 #: Reads that are never current: they always use the agent's cache or any server, or they ask other datacenters.
 #: The summary of what fails continues with the present rows after each pause.
 _ALWAYS_STALE = re.compile(
-    "agent/connect/|acl/templated|.*(authorize|dc2|global|far|nearest)|operator/usage|.*/failing"
+    "agent/connect/|acl/templated|.*(authorize|dc2|global|far|nearest)|operator/usage|.*/failing|internal/rpc/methods"
 )
 #: Beside the samples.
 _MORE_READS = (
