@@ -70,8 +70,8 @@ class Run(NamedTuple):
 
 def import_product(root: Path, modules: Mapping[str, Probed]) -> None:
     """Import all of txconsul, so that no forked process has to. These modules get their probes."""
-    # The package "tests" has imported a part of it without probes.
-    for name in [name for name in sys.modules if name.partition(".")[0] == "txconsul"]:
+    # The tests' support modules have imported a part of it without probes, and the default reactor.
+    for name in [name for name in sys.modules if re.match(r"txconsul\b|tests\.(?!mutations\b)", name)]:
         del sys.modules[name]
     # Forked processes would share the kernel's object behind the default reactor.
     sys.modules.pop("twisted.internet.reactor", None)
