@@ -107,6 +107,30 @@ class RefreshingTests(SynchronousTestCase):
         waits = [(fetch.min_index, fetch.is_short) for fetch in fetches + source.fetches]
         self.assertEqual(waits, [(0, False), (5, True), (5, False), (5, True)])
 
+    def after_same_index(self, is_for_proxy: bool, has_failed: bool) -> list[CachedResponse | Exception]:
+        """Return what a waiting request gets when a fetch ends without a change."""
+        source = Source()
+        source.cache.ask("web", POLLED, "web", CacheOptions(), 0.0, is_for_proxy=is_for_proxy)
+        source.carry_out()
+        source.answer(0.0, 5, "a")
+        if has_failed:
+            source.fail(10.0)
+        waiter = source.ask(15.0, min_index=5)
+        source.answer(20.0, 5, "a")
+        return [found for one, found in source.given if one is waiter]
+
+    def test_endOfOutage(self) -> None:
+        """A proxy's waiting request gets a response without an age when an outage ends, although nothing changed."""
+        self.assertEqual(self.after_same_index(True, has_failed=True), [CachedResponse(5, "a", False, 0.0)])
+
+    def test_noOutage(self) -> None:
+        """Without an outage, it continues to wait."""
+        self.assertEqual(self.after_same_index(True, has_failed=False), [])
+
+    def test_endOfOutageWithoutProxy(self) -> None:
+        """The end of an outage does not wake the clients of an entry that no proxy uses."""
+        self.assertEqual(self.after_same_index(False, has_failed=True), [])
+
     def test_missThenHit(self) -> None:
         """The first request waits for one fetch, and so do concurrent ones; later ones find the value."""
         source = Source()

@@ -257,10 +257,11 @@ class Cache:
         entry.failures = 0 if index and waited else entry.failures + 1
         entry.value = value
         entry.fetched_at = now
+        ends_proxy_outage = entry.is_for_proxy and entry.lost_at is not None  # a proxy keeps its error until a response
         entry.lost_at = None
         if entry.index != before or is_amended:
             self._notify_watchers(entry)
-        if kind.blocks and entry.index >= before and not is_amended:
+        if kind.blocks and entry.index >= before and not is_amended and not ends_proxy_outage:
             served = [waiter for waiter in entry.waiters if waiter.options.min_index < entry.index]
         else:
             served = list(entry.waiters)
