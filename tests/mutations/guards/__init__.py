@@ -17,7 +17,7 @@ only moved. The arguments are:
   - C{PATH...} takes these files or folders.
   - C{--declared} takes the code that decides who may do what, as listed in C{scope.py}, within C{PATH}.
   - C{--guards} takes the conditions of that code that are new or changed since the last release.
-  - C{--since COMMIT} compares with that commit instead of the last release.
+  - C{--since COMMIT} takes what has changed since that commit, within C{PATH}.
   - C{--tests PATH...} uses only these tests, which is much quicker.
   - C{--seconds N} gives up a mutant after it has passed tests of N CPU seconds.
   - C{--report} prints the stored results, and runs nothing.

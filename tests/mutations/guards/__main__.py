@@ -39,7 +39,7 @@ def _options() -> Namespace:
     add("paths", nargs="*", metavar="PATH", help="files or folders; by default what changed since the last release")
     add("--declared", action="store_true", help="take the declared code that decides who may do what, within PATH")
     add("--guards", action="store_true", help="take what changed in that code since the last release")
-    add("--since", default="", metavar="COMMIT", help="compare with this commit instead of the last release")
+    add("--since", default="", metavar="COMMIT", help="take what changed since this commit, within PATH")
     add("--tests", nargs="+", metavar="PATH", help="use only these files or folders of tests")
     add("--seconds", type=float, default=float("inf"), help="give up a mutant after this much CPU time of tests")
     add("--report", action="store_true", help="print the stored results, and run nothing")
@@ -71,10 +71,12 @@ def _choose(options: Namespace, modules: dict[str, Probed]) -> list[Mutant]:
         return [mutant for mutant in declared if mutant.name in names]
     if options.declared:
         return declared
-    changed = [] if paths else scope.changed_since_release(options.original or ROOT, options.since)
-    for path in {*paths, *(mutant.path for mutant in changed)}:
+    takes_all = paths and not options.since
+    changed = [] if takes_all else scope.changed_since_release(options.original or ROOT, options.since)
+    changed = [mutant for mutant in changed if not paths or mutant.path in paths]
+    for path in paths if takes_all else {mutant.path for mutant in changed}:
         modules[path] = Probed(path, (ROOT / path).read_text(), only_permissions=False)
-    return changed or [mutant for path in paths for mutant in modules[path].mutants]
+    return [mutant for path in paths for mutant in modules[path].mutants] if takes_all else changed
 
 
 def _search(options: Namespace, modules: dict[str, Probed], mutants: list[Mutant], results: Results) -> None:
