@@ -152,6 +152,7 @@ class PauseTests(SourceTestCase):
         copies = self.copies()
         leader = self.cluster.leader("dc2")
         leader.kill()
+        leader.configuration["retry_join"] = [client.name]  # alone in gossip, it would hand over if it is elected
         self.wipe(self.primary)
         leader.start()
         self.cluster.until(lambda: self.paused() == ["dc1"], 60)
