@@ -6,10 +6,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.secured import acl, ask
+from tests.leader.roles import RoleLeader, identity
 from tests.leader.sources import CONFIRM, DEFAULTS, DENY, NO_MESH, SourceTestCase
 from txconsul.endpoints.operator import cluster
 from txconsul.leader.takeover import PrimaryAgreement
-from txconsul.state.descent import extends
+from txconsul.state.descent import extends, stored_descent
 from txconsul.testing import MemoryCluster
 
 WEB, DB = "config/service-defaults/web", "config/service-intentions/db"
@@ -28,6 +29,25 @@ class ListTests(SynchronousTestCase):
             ("", None),
         ):
             self.assertIs(extends(tuple(other.split()), ("o", "a")), expected, other)
+
+    def test_ownUnknown(self):
+        """No list is newer or older than an unknown one."""
+        self.assertIsNone(extends(("o",), ()))
+
+    def test_sameUnrecordedStart(self):
+        """Lists with the same unrecorded start can be compared."""
+        self.assertTrue(extends(("assigned-o", "a"), ("assigned-o",)))
+
+    def test_stored(self):
+        """Without a stored list, only a primary's origin starts one."""
+        for leader, expected in (
+            (RoleLeader(), ()),
+            (RoleLeader().with_own_data(), ("o",)),
+            (RoleLeader().with_own_data().with_primary("dc1"), ("assigned-o",)),
+            (RoleLeader().with_own_data().with_primary("dc0"), ()),
+            (RoleLeader().with_own_data().with_primary("dc0", identity("pa")), ("p", "a")),
+        ):
+            self.assertEqual(stored_descent(leader.store, "dc1"), expected)
 
 
 @slow

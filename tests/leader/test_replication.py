@@ -88,6 +88,34 @@ class ReplicatorTests(SynchronousTestCase):
         """Check that both have the same entries."""
         self.assertEqual(self.entries(self.here), self.entries(self.there))
 
+    def copy_once(self) -> Replicator:
+        """Copy the config entries, and stop."""
+        duty = self.follow(ReplicatedConfigEntries(self.here.context))
+        duty.stopService()
+        return duty
+
+    def test_overwritten(self) -> None:
+        """The preview names a changed entry as overwritten, but not a new one."""
+        self.write(HTTP)
+        duty = self.copy_once()
+        self.write({**HTTP, "Meta": {"a": "b"}}, SPLITTER)
+        self.assertEqual(self.successResultOf(duty.pending_deletions()).overwritten, ("service-defaults/web",))
+
+    def test_possiblyDeleted(self) -> None:
+        """An entry that only the primary has is a loss if entries were written here after the two diverged."""
+        self.write(HTTP)
+        duty = self.copy_once()
+        self.write(SPLITTER)
+        written = self.here.store.config_entries.index
+        losses = [self.successResultOf(duty.loss(index)).records for index in (None, written, written - 1)]
+        self.assertEqual(losses, [0, 0, 1])
+
+    def test_nothingToLose(self) -> None:
+        """A datacenter without entries loses none, even if those of the primary cannot be listed."""
+        duty = self.copy_once()
+        self.lost = True
+        self.assertEqual(self.successResultOf(duty.loss(None)).records, 0)
+
     def test_follows(self) -> None:
         """New, changed and deleted entries are replicated; unchanged ones are not written again."""
         self.write(HTTP, SPLITTER)

@@ -9,14 +9,18 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import SECOND, Served
 from tests.http.controlled import ROOT, Controlled
+from tests.state.acl_commands import uuid
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.token_resolver import StateTokenResolver
+from txconsul.endpoints.acl.changes import list_changes
 from txconsul.errors import DiskFull
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import RETRY_SECONDS
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.replication import ReplicationSource
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
+from txconsul.records.acl.objects import ACLLink, ACLNodeIdentity, ACLServiceIdentity, ACLTemplatedPolicy
 from txconsul.records.query import Context
 
 
@@ -94,6 +98,7 @@ class ReplicationTests(SynchronousTestCase):
         server.acl = ACLContext("allow", is_primary=False, replicates_tokens=True)
         server.acl.replication_token = lambda: ROOT
         self.lost = False
+        self.methods: list[str] = []
         server.ask = self.ask
         self.duty = ACLReplication(server, ReplicationSource(), lambda: pack_time(1_800_000_000 * SECOND))
         server.acl.replication = lambda: self.duty.status
@@ -104,6 +109,7 @@ class ReplicationTests(SynchronousTestCase):
         """Send a request to the other datacenter."""
         if self.lost:
             raise DiskFull()
+        self.methods.append(method)
         self.assertEqual(request.datacenter, "dc0")
         return self.there.served.door.call(method, replace(request, datacenter="dc1"), context)
 
@@ -147,6 +153,51 @@ class ReplicationTests(SynchronousTestCase):
         self.lost = False
         self.here.clock.pump([1.0] * 200)
         self.same()
+
+    def test_changesAfterOutage(self) -> None:
+        """An outage does not make the primary count as one that cannot list its changes."""
+        self.lost = True
+        self.here.clock.pump([1.0] * 4)
+        self.lost, self.methods = False, []
+        self.here.clock.pump([1.0] * 10)
+        self.assertIn(list_changes.name, self.methods)
+
+    def compare_token(self, secret: str, **fields: Any) -> int:
+        """Return how many tokens of users a round would overwrite, if a token here had other fields."""
+        tokens = self.here.store.tables.acl.tokens
+        copy = tokens.rows[secret]
+        tokens.put(secret, replace(copy, hash=b"other", **fields))
+        loss = self.successResultOf(self.duty.getServiceNamed("replication of ACL tokens").loss(None))
+        tokens.put(secret, copy)
+        return loss.records
+
+    def test_firstTokens(self) -> None:
+        """The two tokens of a new cluster are no loss, unless a user has changed what they grant."""
+        for secret in (ANONYMOUS_SECRET, ROOT):
+            self.assertEqual(self.compare_token(secret), 0)
+            for field, grant in (
+                ("policies", ACLLink(id=uuid(1))),
+                ("roles", ACLLink(id=uuid(1))),
+                ("service_identities", ACLServiceIdentity(service_name="web")),
+                ("node_identities", ACLNodeIdentity(node_name="n", datacenter="dc1")),
+                ("templated_policies", ACLTemplatedPolicy(template_name="builtin/dns")),
+            ):
+                self.assertEqual(self.compare_token(secret, **{field: (grant,)}), 1, (secret, field))
+
+    def test_managementTokenOfUser(self) -> None:
+        """A management token with another description than the initial one is a loss."""
+        self.assertEqual(self.compare_token(ROOT, description="mine"), 1)
+
+    def test_creationTime(self) -> None:
+        """Only the anonymous token is copied again because it has another time of creation."""
+        tokens = self.here.store.tables.acl.tokens
+        for secret, writes in ((ROOT, 0), (ANONYMOUS_SECRET, 1)):
+            self.duty.stopService()
+            tokens.put(secret, replace(tokens.rows[secret], create_time=pack_time(SECOND)))
+            written = self.here.consensus.last_index
+            self.duty.startService()
+            self.here.clock.pump([1.0] * 4)
+            self.assertEqual(self.here.consensus.last_index - written, writes, secret)
 
     def test_whereTokensAre(self) -> None:
         """A datacenter without its own tokens forwards requests for them to the primary one."""

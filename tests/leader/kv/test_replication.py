@@ -259,6 +259,19 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.wait()
         self.assertEqual((duty.status.error, {*self.keys()}), ("", {"g/a", "g/c"}))
 
+    def test_circleUnknown(self) -> None:
+        """Nothing is copied while the source fails to say what it copies itself."""
+
+        def ask(method: str, request: Any, context: Context) -> Any:
+            if method == "KVS.Replications":
+                raise NoPathToDatacenter()
+            return self.ask(method, request, context)
+
+        self.here.context.ask = ask
+        self.write(self.there, g_a="1")
+        self.assertIn(str(NoPathToDatacenter()), self.follow().status.error)
+        self.assertEqual(self.keys(), {})
+
     def test_restart(self) -> None:
         """A new leader knows nothing yet."""
         duty = self.follow()
