@@ -15,7 +15,7 @@ from tests.agent.cluster.secured import ROOT, ask
 from tests.api.route_samples import AGENT_DATA, DATA, RULES, SAMPLES, path, signing_variables
 from txconsul.grpc.client import SingleCall
 from txconsul.records.acl.builtin_policies import ANONYMOUS
-from txconsul.rpc.suspicion import PROBES_MAX
+from txconsul.rpc.suspicion import PROBE_SECONDS, PROBES_MAX
 from txconsul.xds.envoy_protobuf import LISTENER
 
 #: Beginnings of the targets whose writes only the primary datacenter accepts.
@@ -173,7 +173,8 @@ class IsolationTests(FederationTestCase):
         self.assertLess(seconds, 5)
         leader.start()
         client.start()
-        cluster.advance(10)
+        # Its request for a certificate may reach the restarted server, which has no cached token and asks the primary.
+        cluster.advance(10 if self.has_tokens else NOTICE_SECONDS + PROBES_MAX * PROBE_SECONDS)
         self.write(client, "POST", f"operator/raft/transfer-leader?id={leader.node_id}")
         cluster.until(lambda: leader.leads, 1)
         self.wait_once()

@@ -18,6 +18,7 @@ from txconsul.records.peering import Peering, PeeringWriteRequest, RemoteInfo
 from txconsul.state.commands import encode_command
 from txconsul.testing import MemoryAgent
 from txconsul.xds.builders import endpoints
+from txconsul.xds.builders.locality import DISTANCES
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
 
 LIMITED = {"Protocol": "http", "RateLimits": {"InstanceLevel": {"RequestsPerSecond": 5}}}
@@ -108,7 +109,8 @@ class LocalityTests(LimitsTestCase):
         with patch.object(endpoints, "priority_fields", wraps=endpoints.priority_fields) as encoded:
             self.instance(2, B)
             self.cluster.advance(5)
-        self.assertEqual(encoded.call_count, 6)
+        # The cluster of a proxy's own service has no groups by distance. It may be built again meanwhile.
+        self.assertEqual(sum(len(call.args[0]) == len(DISTANCES) for call in encoded.call_args_list), 6)
         self.assertEqual([*map(priorities, envoys)], [[[1], [2]], [[2], [1]], *[[[1, 2]]] * 4] * 2)
 
     @slow
