@@ -95,6 +95,17 @@ class FreezerTests(SynchronousTestCase):
 
 
 class OtherTwistedTests(SynchronousTestCase):
+    def test_frames(self) -> None:
+        """The internals are used only if the frames of a failure can be set."""
+        self.patch(garbage_collector, "is_tested", lambda library: True)
+        for frames, expected in (
+            (None, True),
+            (property(list, lambda failure, frames: None), True),
+            (property(list), False),
+        ):
+            self.patch(garbage_collector, "Failure", type("Failure", (), {"frames": frames}))
+            self.assertEqual(garbage_collector._has_known_internals(), expected, frames)
+
     def test_publicAPI(self) -> None:
         """With a changed or newer Twisted, a failure still exchanges its traceback for text."""
         for change in (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from unittest.mock import AsyncMock, Mock
 
 from twisted.internet.defer import Deferred, fail
 from twisted.logger import capturedLogs, formatEvent
@@ -11,6 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.agent.auto_config.datacenter import DatacenterTestCase
 from tests.transports.wrappers import ServedNetwork, Serving
+from txconsul.agent.lifecycle.agent import Agent
+from txconsul.agent.lifecycle.pending_agent import PendingAgent
 from txconsul.agent.links import make_links
 from txconsul.metrics.metrics import Metrics
 from txconsul.providers.network_services import START_SECONDS, STOP_SECONDS, NetworkServices
@@ -85,6 +88,32 @@ class AgentTests(SynchronousTestCase):
         self.cluster.result(server.stop())
         self.assertEqual((self.transport.events("server1"), server.failure), ([("lan", "start", "stop")], None))
 
+    def test_hangUpDuringStart(self):
+        """SIGHUP does not reload an agent that waits for a network."""
+        server = self.make()
+        self.transport.start = Deferred
+        server.start()
+        self.patch(server.agent.reloading, "hang_up", reload := Mock())
+        server.agent.hang_up(None)
+        reload.assert_not_called()
+
+    def test_hangUpBeforeStart(self):
+        """An agent that has not been started waits for no network, and passes SIGHUP on."""
+        server = self.make()
+        self.patch(Agent, "startService", lambda agent: None)
+        server.start()
+        self.patch(server.agent.reloading, "hang_up", reload := Mock())
+        server.agent.hang_up(None)
+        reload.assert_called_once()
+
+    def test_stopCancelsStart(self):
+        """A stop cancels the start of a network, so that its late end cannot start the agent."""
+        server, cancel = self.make(), Mock()
+        self.transport.start = lambda: Deferred(cancel)
+        server.start()
+        self.cluster.result(server.stop())
+        cancel.assert_called_once()
+
     def test_stopHangs(self):
         """The agent waits for a limited time, for all networks together."""
         server = self.make(("lan", "rpc"))
@@ -122,3 +151,11 @@ class AutoConfigTests(DatacenterTestCase):
         self.start_client()
         self.cluster.result(self.client.stop())
         self.assertEqual(self.transport.events("client1"), [("rpc", *LIFE)])
+
+
+class PreparationTests(SynchronousTestCase):
+    def test_failure(self):
+        """The temporary networks stop when a preparation fails."""
+        preparation = Mock(run=AsyncMock(side_effect=OSError))
+        PendingAgent(preparation, Mock(), Mock(), Mock(), Mock()).startService()
+        preparation.services.stop.assert_called_once()

@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock, Mock
+
+from twisted.internet.defer import fail, succeed
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.secured import LoggingTestCase
 from tests.agent.doctor.faults import UNKNOWN, FaultTestCase
-from txconsul.agent.doctor import other_datacenters
+from tests.agent.server_members import pool_of, server_member
+from txconsul.agent.doctor import examiner, other_datacenters
+from txconsul.agent.doctor.measuring import link_meter
 from txconsul.endpoints.operator.doctor.datacenters import replication_of_acls, replication_of_jobs
+from txconsul.errors import RemoteError
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.operator.jobs import FAILING, OK, RETRYING, JobStatus
+from txconsul.serf.server_members import GROUP_MARK
 
 
 class LinkTests(FaultTestCase):
@@ -62,3 +71,91 @@ class StateTests(SynchronousTestCase):
             (ACLReplicationStatus(enabled=True, last_error=late, last_success=early), "failing"),
         ):
             self.assertEqual(replication_of_acls(status).state, expected)
+
+
+class SharedNameTests(SynchronousTestCase):
+    def find(self, announced, actual, *others):
+        """Return the servers of each cluster with the name dc2. The first two arguments have group IDs by server."""
+        members = [server_member(name, "dc2", build=f"1.21.4:{GROUP_MARK}{id}") for name, id in announced.items()]
+        forwarder = Mock(ask=lambda server, *_: succeed(Mock(group_id=actual[server.name])))
+        pools = Mock(wan=pool_of(*members, *others))
+        datacenters = other_datacenters.OtherDatacenters(pools, Mock(clock=Clock()), forwarder, tuple)
+        return [cluster.servers for cluster in self.successResultOf(datacenters.same_named())]
+
+    def test_twoGroups(self):
+        """Each group is a cluster. Servers without a group's ID or with invalid tags belong to none."""
+        groups, invalid = {"a": "1", "b": "1", "c": "2", "d": ""}, server_member("e", "dc2", port="invalid")
+        self.assertEqual(self.find(groups, groups, invalid), [("a", "b"), ("c",)])
+
+    def test_olderServer(self):
+        """A server that announces no ID is no reason to call any server."""
+        self.assertEqual(self.find({"a": "1", "b": ""}, {}), [])
+
+    def test_rebuilt(self):
+        """An ID does not count if the server at that address now has another one."""
+        self.assertEqual(self.find({"a": "1", "b": "2"}, {"a": "2", "b": "2"}), [])
+
+
+class SkippedLinkTests(SynchronousTestCase):
+    """The link to dc2 was measured, and the next measurement skips it."""
+
+    def setUp(self):
+        self.clock, self.wan = Clock(), pool_of(server_member("a", "dc2"))
+        pools = Mock(lan=pool_of(server_member("own")), wan=self.wan)
+        pools.lan.clock = self.clock
+        self.patch(link_meter, "LinkProbe", Mock(return_value=Mock(began=0, run=AsyncMock())))
+        self.meter = link_meter.LinkMeter(pools, Mock(), Mock(), Mock(), "dc1")
+        self.meter.measure()
+
+    def results_after(self, seconds):
+        self.clock.advance(seconds)
+        self.meter.measure(frozenset(["dc2"]))
+        return len(self.meter.results())
+
+    def test_age(self):
+        """Its result stays for a minute."""
+        self.assertEqual([self.results_after(59), self.results_after(1)], [1, 0])
+
+    def test_serverGone(self):
+        """Its result is dropped with its server."""
+        self.wan.node.members.erase("a")
+        self.assertEqual(self.results_after(1), 0)
+
+
+class ExaminationTests(LoggingTestCase):
+    def setUp(self):
+        super().setUp()
+        self.server = self.start(datacenters=("dc1", "dc2"))["server1"]
+        self.examiner = self.server.agent.server.context.agent.examiner
+
+    def test_olderRelease(self):
+        """If the other datacenter lacks the method, the user is told to ask there."""
+        self.patch(self.examiner, "_ask", lambda *_: fail(RemoteError("rpc: can't find method Operator.Diagnose")))
+        self.assertIn("ask an agent of dc2 itself", self.server.ask("GET", "/v1/txconsul/diagnosis?dc=dc2").text)
+
+    def test_aliveServers(self):
+        """An examination lists only the servers that are alive in gossip as alive."""
+        self.patch(examiner, "diagnose", diagnose := Mock(wraps=examiner.diagnose))
+        members = self.server.agent.pools.lan.node.members
+        members.mark_joined(server_member("failed", port="1"))
+        members.mark_gone("failed", self.cluster.clock.now)
+        self.server.ask("GET", "/v1/txconsul/diagnosis")
+        self.assertEqual(diagnose.call_args.args[0].alive_servers, ("server1",))
+
+    def failing_probes(self, *skipped):
+        self.cluster.advance(2)
+        probes = self.examiner._reporter.outcomes
+        self.cluster.result(probes.run(frozenset(skipped)))
+        return probes.failing()
+
+    def test_skipped(self):
+        """A datacenter still counts as failing after a round of probes that skips it."""
+        self.cluster["dc2-server1"].kill()
+        self.assertEqual([self.failing_probes(), self.failing_probes("dc2")], [{"dc2"}, {"dc2"}])
+
+    def test_removed(self):
+        """A datacenter no longer counts as failing after its removal."""
+        self.cluster["dc2-server1"].kill()
+        self.assertEqual(self.failing_probes(), {"dc2"})
+        self.patch(self.server.agent.server.context, "other_datacenters", list)
+        self.assertEqual(self.failing_probes(), set())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.agent.cluster.secured import ROOT, acl, ask
+from tests.agent.lifecycle.one_agent import OneAgentTestCase
 from tests.agent.stored.restarting import WEB, RestartingTestCase
 from txconsul.agent.stored.items import secret_hash
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
@@ -164,3 +165,15 @@ class ProxyTokenTests(MeshTestCase):
         self.cluster.advance(0.5)
         response = ask(self.client, "PUT", "agent/service/deregister/web", secret=self.secret)
         self.assertEqual(response.status, 403)
+
+
+class StoredTokenTests(OneAgentTestCase):
+    def test_withoutACLs(self):
+        """A service of the mesh gets the stored default token, even if the agent's settings have no ACLs."""
+        self.begin(acl={"enabled": True, "enable_token_persistence": True})
+        self.cluster.result(self.host.request("PUT", "/v1/agent/token/default", {"Token": "stored"}))
+        self.stop()
+        self.begin(acl={"enable_token_persistence": True})
+        service = {"Name": "web", "Port": 80, "Connect": {"Native": True}}
+        self.cluster.result(self.host.request("PUT", "/v1/agent/service/register", service))
+        self.assertEqual(self.host.agent.local.services["web"].token, "stored")

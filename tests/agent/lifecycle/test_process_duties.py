@@ -14,8 +14,10 @@ from tests.agent.lifecycle.one_agent import OneAgentTestCase
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from tests.storage.held_worker import HeldWorker
 from txconsul import sized_cache
+from txconsul.agent.full_collection import UNHANDLED_SECONDS
 from txconsul.agent.lifecycle import installation, startup
 from txconsul.agent.lifecycle.graceful_leave import LEAVE_SECONDS
+from txconsul.agent.lifecycle.parts import serving
 from txconsul.agent.logs import syslog
 from txconsul.agent.monitoring import long_turns
 from txconsul.errors import TxconsulError
@@ -31,6 +33,15 @@ class StartTests(OneAgentTestCase):
         self.assertEqual((path.read_text(), self.notified), (f"{os.getpid()}\n", ["READY=1"]))
         self.stop()
         self.assertEqual((path.exists(), self.notified), (False, ["READY=1", "STOPPING=1"]))
+
+    def test_earlyImports(self):
+        """The code for gRPC and HTTP/2 is loaded before their ports open."""
+        self.patch(serving, "import_module", (imported := set()).add)
+        (certificate := self.folder / "cert.pem").write_bytes(certificate_pem(SERVER[0]))
+        (key := self.folder / "key.pem").write_bytes(key_pem(SERVER[1]))
+        files = {"cert_file": str(certificate), "key_file": str(key)}
+        self.begin(ports={"grpc": 8502, "https": 8501}, tls={"https": files})
+        self.assertLessEqual({"txconsul.agent.mesh.xds_server", "txconsul.http.http2_connection"}, imported)
 
     def test_failedStart(self):
         """An error during the start ends the agent."""
@@ -262,6 +273,13 @@ class WholeProcessTests(OneAgentTestCase):
         self.patch(startup, "FullCollections", collections := Mock())
         self.begin()
         collections.assert_not_called()
+
+    def test_unhandledErrors(self):
+        """A quiet agent looks for unhandled errors."""
+        self.patch(startup.UnhandledErrors, "_act", look := Mock(return_value=None))
+        self.begin()
+        self.cluster.advance(UNHANDLED_SECONDS)
+        look.assert_called()
 
     def test_longTurn(self):
         """A long time between two waits of the reactor is logged."""

@@ -10,8 +10,9 @@ from twisted.internet import reactor
 from twisted.trial.unittest import TestCase
 
 from tests.agent.configuring import host_info
-from txconsul.agent.lifecycle.startup import host_node_id, open_stores
+from txconsul.agent.lifecycle.startup import explain_error, host_node_id, open_stores
 from txconsul.configuration import agent_flags, load
+from txconsul.storage.file_system import FileDenied
 from txconsul.testing.contracts.stores import entries
 
 RANDOM = "11111111-2222-4333-8444-555555555555"
@@ -83,3 +84,14 @@ class StoresTests(TestCase):
         Path(paths[1]).write_text("\n", encoding="ascii")
         Path(paths[2]).write_text("0123456789abcdef0123456789ABCDEF\n", encoding="ascii")
         self.assertEqual(host_node_id(paths), "60707c5c-93a3-5790-6fe1-18861b0fb271")
+
+
+class ErrorTests(TestCase):
+    def test_deniedFile(self) -> None:
+        """A file that may not be used is named with the repair."""
+        self.assertRegex(explain_error(PermissionError(13, "denied", "node-id")), "^node-id: .* or chmod$")
+
+    def test_otherDenials(self) -> None:
+        """A denial without a file, or with its own explanation, gets no advice, such as to move the data."""
+        for error in (PermissionError(13, "denied"), FileDenied("use chmod")):
+            self.assertEqual(explain_error(error), str(error))

@@ -12,6 +12,11 @@ from txconsul.serf.outputs import EventKind, MemberEvent
 
 
 class ErrorTextTests(LoggingTestCase):
+    def test_otherValues(self):
+        """Empty strings, and errors that have a text, stay as they are."""
+        event = {"log_format": "name={name} errno={error.errno}", "name": "", "error": OSError(5, "failed")}
+        self.assertIn("name= errno=5", text_message(event))
+
     def test_empty(self):
         self.assertIn("error=TimeoutError", text_message({"log_format": "error={error}", "error": TimeoutError()}))
 

@@ -8,7 +8,9 @@ from math import nan
 from types import SimpleNamespace
 from typing import Any
 
+from twisted.internet.defer import Deferred
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
@@ -254,3 +256,12 @@ class StartTests(SynchronousTestCase):
         """By default, the agent starts anyway."""
         cluster = self.begin(statsite_address="test:9127", retry_failed_connection=True)
         self.assertTrue(cluster["server1"].leads)
+
+    def test_closedWhileConnecting(self) -> None:
+        """A stop during the first connection is no error."""
+        sink = MetricSink(SimpleNamespace(name="slow"), {}, SimpleNamespace(clock=Clock()), "sink=slow")
+        self.patch(sink, "load", lambda: SimpleNamespace(connect=Deferred))
+        connecting = sink.connect()
+        self.assertNoResult(connecting)
+        sink.close()
+        self.successResultOf(connecting)

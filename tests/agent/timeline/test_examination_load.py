@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from unittest.mock import Mock
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.datacenters.slow_federation import count_load, start_federation
@@ -11,10 +13,20 @@ from tests import long_search, slow
 from tests.agent.timeline.timelines import TimelineTestCase, titles
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.measuring.datacenter_turns import DatacenterTurns
+from txconsul.agent.timeline import recorder
+from txconsul.metrics.metrics import Metrics
 from txconsul.records.operator.doctor import Diagnosis, Finding
 
 
 class RateTests(TimelineTestCase):
+    def test_asked(self):
+        """A user's diagnosis is a sign for half a minute."""
+        examiner = self.start()["server1"].agent.server.context.agent.examiner
+        self.get("diagnosis")
+        self.assertIn(("asked",), examiner.signs())
+        self.cluster.advance(31)
+        self.assertNotIn(("asked",), examiner.signs())
+
     def test_changingSigns(self):
         """Signs that keep changing cause six examinations, and then one each minute."""
         examinations = []
@@ -28,6 +40,34 @@ class RateTests(TimelineTestCase):
         self.start()
         self.cluster.advance(290)
         self.assertEqual(len(examinations), 6 + 4)
+
+
+class PauseTests(SynchronousTestCase):
+    def examined_at(self, signs, seconds):
+        """Return the times of the examinations. @param signs: returns the signs at a time."""
+        clock, times = Clock(), []
+
+        async def examine():
+            times.append(clock.seconds())
+            return Diagnosis()
+
+        server = Mock(clock=clock, metrics=Metrics(), leader=Mock(wall=int))
+        timeline = recorder.TimelineRecorder(server, Mock(), Mock(), lambda: signs(clock.seconds()), examine)
+        timeline.startService()
+        for end in range(0, seconds, 10):
+            timeline.on_interval(end)
+            clock.advance(10)
+        return times
+
+    def test_sameSign(self):
+        """While nothing changes, the pauses double."""
+        self.assertEqual(self.examined_at(lambda now: ["sign"], 160), [10, 30, 70, 150])
+
+    def test_changeAtLimit(self):
+        """A sign that appears at the rate limit is examined as soon as that allows, without waiting for the pause."""
+        self.patch(recorder, "EXAMINATION_BURST", 1)
+        self.patch(recorder, "PAUSES", Mock(pause=lambda count: 300))
+        self.assertEqual(len(self.examined_at(lambda now: ["first", "second"] if now else ["first"], 90)), 2)
 
 
 @slow
@@ -99,6 +139,23 @@ class TurnTests(SynchronousTestCase):
         """So is one with a finding."""
         self.turns.complete([Finding(problem="not-replicating", datacenters=("d",))], frozenset())
         self.assertEqual(self.chosen(), ["ad", "bd", "cd"])
+
+    def test_removed(self):
+        """A removed datacenter takes no turn from the others."""
+        self.turns.next_skipped([*"abcd"], ())
+        self.assertEqual(self.turns.next_skipped([*"ab"], ()), frozenset())
+
+    def test_foundAgain(self):
+        """A finding that is found again is listed once."""
+        finding = Finding(problem="isolated-from-wan", datacenters=("a", "b"))
+        self.turns.complete([finding], frozenset())
+        self.assertEqual(self.turns.complete([finding], frozenset("b")), (finding,))
+
+    def test_otherProblem(self):
+        """A finding about a called datacenter ends, even if that now has another problem."""
+        first, second = (Finding(problem=one, datacenters=("a",)) for one in ("failed-probe", "not-replicating"))
+        self.turns.complete([first], frozenset())
+        self.assertEqual(self.turns.complete([second], frozenset("b")), (second,))
 
     def test_gossip(self):
         """A finding that gossip shows ends without a call."""

@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.timeline import collector
-from txconsul.errors import NoLeader, PermissionDenied, Unavailable
+from txconsul.errors import NoLeader, NotFound, PermissionDenied, RemoteError, Unavailable
 from txconsul.records.operator.timeline import ServerTimeline, TimelineRequest
 from txconsul.serf.messages import MemberStatus
 
@@ -35,3 +35,8 @@ class RefusalTests(SynchronousTestCase):
         self.assertEqual(timeline.servers, ("other",))
         failure = self.failureResultOf(self.collect(NoLeader(), fail(NoLeader())), Unavailable)
         self.assertIn("No server has responded", str(failure.value))
+
+    def test_olderReleases(self):
+        """If all servers lack the method, there is no timeline."""
+        unknown = RemoteError("rpc: can't find method Operator.Timeline")
+        self.failureResultOf(self.collect(unknown, fail(unknown)), NotFound)

@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.endpoints.operator.doctor import diagnose
 from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX, SLOW_SYNC
+from txconsul.endpoints.operator.doctor.separate_clusters import WAY_OUT, check_datacenter_names
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import (
@@ -24,6 +25,7 @@ from txconsul.records.operator.doctor import (
     GroupMember,
     KnownServer,
     LostServer,
+    NamedCluster,
     SilentServer,
 )
 from txconsul.records.operator.jobs import FAILING, OK, RETRYING, WAITING, JobStatus
@@ -300,3 +302,60 @@ class RuleTests(SynchronousTestCase):
         silent = (SilentServer(node="s1", address=VOTERS[0], error="connection refused"),)
         ((_, cause),) = self.judged(Examination(reports=(client,), silent=silent))
         self.assertEqual(cause, "c1 reaches no server: s1 (10.0.0.1:8300): connection refused")
+
+    def test_unknownToken(self) -> None:
+        """A job that fails for an unknown token is a finding about that token."""
+        job = JobStatus(name="anti_entropy", area="catalog", action="Look.", state=FAILING, last_error="ACL not found")
+        self.assertEqual([problem for problem, _ in self.found(jobs=(job,))], ["missing-permission"])
+
+    def test_blockedPort(self) -> None:
+        """A lost quorum is blamed on a firewall only if gossip gets through, and the error is not one of TLS."""
+        rpc = ClosedPort(node="s2", address=VOTERS[1], error="no answer")
+        silent = tuple([SilentServer(node=NAMES[at], address=VOTERS[at], error="EOF") for at in (1, 2)])
+        for closed, is_blocked in (
+            ((rpc,), True),
+            ((rpc, replace(rpc, address="10.0.0.2:8301")), False),
+            ((replace(rpc, error="tls: bad certificate"),), False),
+        ):
+            reports = (replace(HEALTHY.reports[0], leader="", closed=closed),)
+            causes = str(self.judged(replace(HEALTHY, reports=reports, silent=silent)))
+            self.assertEqual("the RPC port is blocked" in causes, is_blocked, causes)
+
+    def test_withoutGossip(self) -> None:
+        """Gossip is blamed for a failed server that follows the leader, unless it was dismissed or removed."""
+        lost = LostServer(node="s3", id="s3", address=VOTERS[2], failed_at=pack_time(1))
+        for server, is_blamed in (
+            (lost, True),
+            (replace(lost, dismissed=True), False),
+            (replace(lost, removed_at=pack_time(2)), False),
+        ):
+            self.assertEqual("failed-node" in dict(self.found(lost_servers=(server,))), is_blamed, server)
+
+    def test_failedServer(self) -> None:
+        """Gossip is not blamed for a failed server that does not respond."""
+        lost = LostServer(node="s3", id="s3", address=VOTERS[2], failed_at=pack_time(1))
+        reports = tuple([replace(report, lost_servers=(lost,)) for report in HEALTHY.reports[:2]])
+        silent = SilentServer(node="s3", address=VOTERS[2], error="EOF")
+        found = self.judged(replace(HEALTHY, reports=reports, silent=(silent,)))
+        self.assertEqual([problem for problem, _ in found], ["server-down"])
+
+
+class SeparateClustersTests(SynchronousTestCase):
+    """Each of three servers leads a cluster of its own."""
+
+    def examination(self, **changes: Any) -> Examination:
+        reports = [replace(one, leader=one.address, voters=(one.address,), **changes) for one in HEALTHY.reports]
+        return replace(HEALTHY, reports=tuple(reports))
+
+    def test_advice(self) -> None:
+        """The advice gives up data only if several clusters are alive in one gossip pool."""
+        for alive, loses_data in ((NAMES[:2], True), (NAMES[:1], False)):
+            (found,) = diagnose(replace(self.examination(), alive_servers=alive), "dc1").findings
+            self.assertEqual(found.action == WAY_OUT, loses_data, alive)
+
+    def test_sharedNames(self) -> None:
+        """Their shared name is no second finding. That of another datacenter is one, with only its servers."""
+        servers = {"s1": "dc1", "s2": "dc1", "a": "dc2", "b": "dc2"}
+        clusters = tuple([NamedCluster(datacenter=datacenter, servers=(name,)) for name, datacenter in servers.items()])
+        (found,) = check_datacenter_names(self.examination(same_named=clusters), "dc1")
+        self.assertIn("name dc2, each with its own data: a; b.", found.cause)
