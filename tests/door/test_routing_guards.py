@@ -141,6 +141,13 @@ class TokenTests(_RoutingTestCase):
             self.ask(method, Context(token=token), datacenter="dc2")
             self.assertEqual(self.sent, [(DATACENTER, "dc2", sent)])
 
+    def test_localTokenToLeader(self):
+        """A follower forwards a local token to its own leader."""
+        self.served.token("local", 2, local=True)
+        self.set_status(is_leader=False)
+        self.ask(context=Context(token="local"))
+        self.assertEqual(self.sent, [(LEADER, "", "local")])
+
     def test_refusalOfLocalToken(self):
         """A missing permission in another datacenter has the cause added if the token is local. No other error has."""
         self.served.token("local", 2, local=True)

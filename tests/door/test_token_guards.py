@@ -15,6 +15,7 @@ from txconsul.door.token_resolver import (
     NewTokens,
     StateTokenResolver,
     is_in_replica,
+    is_own_token,
     primary_tokens_in_use,
 )
 from txconsul.door.token_watches import CHECK_SECONDS, TokenWatches
@@ -71,6 +72,16 @@ class StateTests(EndpointTestCase):
         for replicates, token, has in ((True, "a", True), (True, "", False), (False, "a", False)):
             acl = ACLContext("deny", is_primary=False, replicates_tokens=replicates, replication_token=token.__str__)
             self.assertEqual(acl.has_tokens, has)
+
+    def test_formerPrimaryHasTokens(self):
+        """A former primary datacenter has tokens while it keeps its own."""
+        self.assertTrue(ACLContext("deny", is_primary=False, keeps_own_tokens=lambda: True).has_tokens)
+
+    def test_ownTokens(self):
+        """A former primary's state decides only about the tokens that it has, and only while it keeps them."""
+        for keeps in (True, False):
+            self.server.acl.keeps_own_tokens = Mock(return_value=keeps)
+            self.assertEqual([is_own_token(self.server, one) for one in ("boss", "new")], [keeps, False])
 
     def test_replica(self):
         """A secondary's state decides about global tokens when it has the anonymous one and the management policy."""

@@ -141,6 +141,21 @@ class ServerPortTests(SynchronousTestCase):
         self.clock.advance(1000)
         self.assertFalse(speaking.disconnected)
 
+    def test_silenceIsLogged(self) -> None:
+        """Only a connection that has sent nothing is logged as silent."""
+        self.connect("10.0.0.1")[0].dataReceived(b"\xff")
+        self.connect("10.0.0.2")
+        logged: list[str] = []
+        self.patch(self.port.warnings, "warn", lambda key, text, peer: logged.append(peer))
+        self.clock.advance(5)
+        self.assertEqual(logged, ["10.0.0.2:4000"])
+
+    def test_withoutHost(self) -> None:
+        """Connections without a host, as over Unix sockets, do not share one limit."""
+        self.port.connections_per_client_max = 1
+        self.connect("")
+        self.assertIsNotNone(self.connect("")[0])
+
     def test_connectionsPerClient(self) -> None:
         """
         The number of connections from one address is limited; other addresses are not affected, and a closed connection

@@ -32,7 +32,7 @@ from txconsul.records.catalog.services import (
 )
 from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.rpc_api import service_versions, subscribe_events
-from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, HealthSubscriptions, Reset
+from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, LEADERLESS_SECONDS, HealthSubscriptions, Reset
 from txconsul.rpc_api.subscribe_events import MESSAGES, decode_request, encode_update, update_event
 
 PATH = "/subscribe.StateChangeSubscription/Subscribe"
@@ -220,6 +220,22 @@ class SubscribingTests(SynchronousTestCase):
         second = self.subscribe()
         self.assertEqual(self.news(second), [])
         self.assertEqual([self.client.ended[number]["grpc-status"] for number in (first, second)], ["10", "7"])
+
+    def test_longWithoutLeader(self) -> None:
+        """A server that has had no leader for long refuses our agents at once, but serves those of Consul."""
+        self.server.status = self.server.status._replace(leader_known=False)
+        self.subscribe()
+        self.clock.advance(CHECK_SECONDS)
+        self.clock.advance(LEADERLESS_SECONDS)
+        ours, consuls = self.subscribe(Digest=0), self.subscribe()
+        self.assertEqual((self.news(ours), self.client.ended[ours]["grpc-status"]), ([], "14"))
+        self.assertIn("a:80", str(self.news(consuls)))
+
+    def test_sharedWithConsul(self) -> None:
+        """Our agents and those of Consul share the read of a local service's proxies."""
+        self.subscribe(Topic=2)
+        self.subscribe(Topic=2, Digest=0)
+        self.store.catalog.mesh_instances.assert_called_once()
 
     def test_noLeader(self) -> None:
         """Without a leader, clients get an error and use another server."""

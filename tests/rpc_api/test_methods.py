@@ -339,6 +339,11 @@ class FormTests(SynchronousTestCase):
 
 
 class ReadReplyTests(SynchronousTestCase):
+    def test_accepted(self):
+        """A read whose reply has an index is accepted, and so is a write without one."""
+        for name, reply in (("KVS.Get", CALLED["KVS.List"].reply), ("KVS.Apply", replies.STRING)):
+            self.assertIs(dataclasses.replace(CALLED[name], reply=reply).reply, reply)
+
     def test_withoutIndex(self):
         """A read whose reply has no field for its index is refused."""
         for reply in (RecordReply(Node), replies.STRING):

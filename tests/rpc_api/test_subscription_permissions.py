@@ -103,6 +103,11 @@ class PermissionTests(SynchronousTestCase):
             self.subscribe(ALLOW_ALL, MESH, [error], Datacenter="dc2", **fields)
             self.assertEqual(self.news(), ([], status))
 
+    def test_otherDatacenterRefusesHealth(self):
+        """Outside the mesh, another datacenter's refusal also ends the subscription of a Consul agent."""
+        self.subscribe(ALLOW_ALL, HEALTH, [PermissionDenied()], Datacenter="dc2")
+        self.assertEqual(self.news(), ([], "7"))
+
     def test_otherDatacenterPermitsLater(self):
         """A query that is refused again is repeated after a pause."""
         responses = [PermissionDenied(), PermissionDenied(), ReadResponse(5, INSTANCES)]

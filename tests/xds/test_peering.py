@@ -112,17 +112,20 @@ class GatewayTests(SynchronousTestCase):
 class EjectionTests(SynchronousTestCase):
     """How many gateways of a peer a sidecar may eject."""
 
+    HEALTHY = Instances(nodes=[instance("10.0.1.1", "passing")])
     REDIRECT = {"Redirect": {"Service": "db", "Peer": "one"}}
     FAILOVER = {"Failover": {"*": {"Targets": [{"Peer": "one"}]}}}
 
-    def ejectable(self, resolver: dict[str, Any], statuses: list[str], local: str = "passing", **upstream: Any) -> int:
-        """Return the number for gateways with these statuses. C{local} is the status of this cluster's instance."""
+    def ejectable(
+        self, resolver: dict[str, Any], statuses: list[str], local: Instances = HEALTHY, **upstream: Any
+    ) -> int:
+        """Return the number for gateways with these statuses. C{local} has this cluster's instances."""
         connect = ServiceConnect(peer_meta=PeeringServiceMeta(sni=("db",), spiffe_id=(service("one", "db"),)))
         nodes = [instance(f"10.0.0.{n}", status, connect=connect) for n, status in enumerate(statuses, 1)]
         reached = reach(compiled("db", {"Kind": "service-resolver", "Name": "db", **resolver}), *nodes, **upstream)
         for id, target in reached.targets.items():
             if target.peer is None:
-                reached.targets[id] = replace(target, instances=Instances(nodes=[instance("10.0.1.1", local)]))
+                reached.targets[id] = replace(target, instances=local)
         (percent,) = found(generated(known(reached))[CLUSTER], "max_ejection_percent")
         return int(percent) * len(nodes) // 100
 
@@ -135,9 +138,12 @@ class EjectionTests(SynchronousTestCase):
 
     def test_failover(self) -> None:
         """The last gateway may be ejected only while another target is healthy."""
-        self.assertEqual(
-            [self.ejectable(self.FAILOVER, ["passing"], local) for local in ("passing", "critical")], [1, 0]
-        )
+        for local, count in (
+            (self.HEALTHY, 1),
+            (Instances(nodes=[instance("10.0.1.1", "critical")]), 0),
+            (Instances(nodes=self.HEALTHY.nodes, lead_nowhere=True), 0),
+        ):
+            self.assertEqual(self.ejectable(self.FAILOVER, ["passing"], local), count)
 
     def test_ownSetting(self) -> None:
         """A user's limit wins."""

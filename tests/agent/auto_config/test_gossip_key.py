@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from base64 import b64encode
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.auto_config.datacenter import GOSSIP_KEY, ROOT, DatacenterTestCase
+from txconsul.agent.auto_config.client import ReceivedConfiguration
 from txconsul.agent.auto_config.messages import decode_file
 from txconsul.agent.server.stores import Stores
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.storage.disk_thread import Inline
 from txconsul.testing import memory_agent
 
 NEW_KEY = b64encode(b"n" * 32).decode()
@@ -100,3 +106,21 @@ class RotationTests(DatacenterTestCase):
         self.server.kill()
         self.start_client()
         self.assertEqual([one["Problem"] for one in self.get("/v1/txconsul/diagnosis")["Findings"]], ["no-servers"])
+
+
+class FetchedKeyTests(SynchronousTestCase):
+    def take(self, key: bytes) -> list[bytes]:
+        """Return the keys that an agent uses after a response with this one."""
+        used: list[bytes] = []
+        received = ReceivedConfiguration("", Inline(), has_own_key=False)
+        received.follow_key(used.append)
+        received.take_key(Mock(settings={"encrypt": b64encode(key).decode()}))
+        return used
+
+    def test_valid(self) -> None:
+        """A valid key is used at once."""
+        self.assertEqual(self.take(b"n" * 32), [b"n" * 32])
+
+    def test_invalidSize(self) -> None:
+        """A key of a size that AES does not have is refused."""
+        self.assertRaises(BadMessage, self.take, b"n" * 31)

@@ -80,6 +80,14 @@ class SettingsTests(ConfigurationTestCase, Files):
         self.assertFalse(served.required)
         self.assertTrue(self.tls(SERVER, verify_incoming=True).required)
 
+    def test_otherListenersStay(self) -> None:
+        """A listener is still called after another one has stopped."""
+        tls, seen = self.tls(SERVER), []
+        tls.listen(lambda: seen.append("kept"))
+        tls.listen(lambda: seen.append("stopped"))()
+        tls.trust(())
+        self.assertEqual(seen, ["kept"])
+
     def test_clientCertificates(self) -> None:
         """C{verify_incoming} requires a certificate from the CA, except for byte 7."""
         server = self.tls(SERVER, verify_incoming=True)

@@ -77,13 +77,13 @@ class RepeatedTests(SynchronousTestCase):
         self.notified: list[tuple[str, str]] = []
         self.repeated = self.make(1)
 
-    def make(self, seed: int) -> CheckRunner:
+    def make(self, seed: int, threshold: int = 0) -> CheckRunner:
         """Return a runner with its own random numbers."""
         return CheckRunner(
             self.check,  # type: ignore[arg-type]
             10.0,
             200.0,
-            Thresholds(0, 0, 0),
+            Thresholds(threshold, threshold, threshold),
             self.clock,
             Random(seed),
             lambda status, output: self.notified.append((status, output)),
@@ -126,6 +126,29 @@ class RepeatedTests(SynchronousTestCase):
         self.repeated.start()
         self.clock.advance(10)
         self.assertEqual(self.notified, [(CRITICAL, "no such thing")])
+
+    def test_earlyResult(self) -> None:
+        """The failure of an early run is reported at once, but its success needs the threshold."""
+        for first, early in ((PASSING, CRITICAL), (CRITICAL, PASSING)):
+            self.check.answer = CheckResult(status=first, output="")
+            runner = self.make(1, threshold=2)
+            runner.start(0)
+            self.clock.advance(0)
+            self.check.answer = CheckResult(status=early, output="")
+            runner.run_within(1)
+            self.clock.advance(1)
+            runner.stop()
+            self.assertEqual(self.notified[-1], (CRITICAL, ""))
+
+    def test_timeToEarlyRun(self) -> None:
+        """There is a time to the early run only from its request until it begins."""
+        self.check.answer = Deferred()
+        self.repeated.start(9)
+        self.assertIsNone(self.repeated.seconds_to_early_run())
+        self.repeated.run_within(2)
+        self.assertAlmostEqual(self.repeated.seconds_to_early_run(), 2, places=0)
+        self.clock.advance(2)
+        self.assertIsNone(self.repeated.seconds_to_early_run())
 
     def test_certain(self) -> None:
         """A certain result ignores the thresholds."""

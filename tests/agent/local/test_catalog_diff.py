@@ -7,9 +7,10 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import NODE
-from txconsul.agent.local.catalog_diff import describe, repairs
+from txconsul.agent.local.catalog_diff import describe, repairs, same_node
 from txconsul.agent.local.local_state import LocalState
-from txconsul.records.catalog.services import NodeService
+from txconsul.records.catalog.nodes import Node, RegisterRequest
+from txconsul.records.catalog.services import Locality, NodeService
 from txconsul.records.health import HealthCheck
 
 
@@ -43,3 +44,20 @@ class OrderTests(SynchronousTestCase):
                 sent.append(describe(repair.request))
                 repair.done(0.0)
         self.assertEqual(sent, ["Synced check: check=disk", "Synced service: service=web"])
+
+
+class NodeTests(SynchronousTestCase):
+    """L{same_node}."""
+
+    def test_fields(self) -> None:
+        """A node differs from the catalog's by any field that it registers."""
+        self.assertTrue(same_node(RegisterRequest(), Node()))
+        for other in (
+            Node(id="other"),
+            Node(datacenter="dc2"),
+            Node(address="10.0.0.2"),
+            Node(locality=Locality(region="west")),
+            Node(tagged_addresses={"wan": "10.0.0.2"}),
+            Node(meta={"rack": "2"}),
+        ):
+            self.assertFalse(same_node(RegisterRequest(), other), other)

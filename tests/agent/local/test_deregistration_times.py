@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import permutations, product
+from random import Random
 from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -10,10 +11,11 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.checks import check_types
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.configuration.definitions.conversion import from_configuration
 from txconsul.records.catalog.services import ServiceDefinition
-from txconsul.records.health import CRITICAL, PASSING, CheckResult
+from txconsul.records.health import CRITICAL, PASSING, CheckResult, HealthCheck
 
 KINDS = {
     "docker": {"docker_container_id": "web", "args": ["true"]},
@@ -178,3 +180,12 @@ class RegisteredAgainTests(TimesTestCase):
         self.register([service("alias", alias_service="web")] * 2)
         self.advance(95)
         self.assertEqual(self.own.services(), {})
+
+
+class MaintenanceTests(SynchronousTestCase):
+    def test_countsAsFailure(self):
+        """For an alias, maintenance is a failure at once. A check that waits for its first result is none."""
+        local = LocalState(0.0, False, Random(1))
+        for kind in ("maintenance", "http"):
+            local.add_check(HealthCheck(check_id=kind, type=kind, status=CRITICAL))
+        self.assertEqual([local.has_failed("maintenance"), local.has_failed("http")], [True, False])

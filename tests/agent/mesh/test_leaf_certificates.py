@@ -246,6 +246,14 @@ class LeavesTests(SynchronousTestCase):
         self.clock.pump([60, 0])
         self.assertGreater(self.successResultOf(waiting).index, index)
 
+    def test_refusalEnded(self) -> None:
+        """Once a renewal has succeeded again, the next one needs no reader."""
+        self.leaves.of_service("web", "job", self.get(token="job").index, 600.0)
+        self.refuse_renewal()
+        self.clock.pump([60, 0])
+        self.pass_days(2.9)
+        self.assertEqual(self.authority.signed, ["job"] * 3)
+
     def set_clocks(self, days: float) -> None:
         """Set the wall clock, as after a suspension of the machine."""
         self.set_by += days * DAY

@@ -181,6 +181,11 @@ class WANTests(_AgentTestCase):
         self.pools.wan = None
         self.assertEqual(self.wan.own_servers(), ())
 
+    def test_singlePort(self):
+        """A server with a single port also tries the WAN addresses of the others, where they are known."""
+        self.wan.own_servers = lambda: (ServerAddresses(rpc="own:1", wan="own:1"),)
+        self.assertEqual(self.result(self.wan.configured_addresses(self.known)), ["stored:2"])
+
     def test_events(self):
         """Only changes of members of the WAN pool are passed on."""
         heard, event = [], MemberEvent(EventKind.JOIN, self.members[-1])

@@ -30,12 +30,12 @@ class ItemTests(LoggingTestCase):
         self.stored.note_cluster(CLUSTER, 0.0)
         self.put("a", b"old")
 
-    def start(self, datacenter="dc1", is_enabled=True, seed=1):
+    def start(self, datacenter="dc1", is_enabled=True, seed=1, node_id="id"):
         """Start after a power failure."""
         self.disk.interrupt(Random(seed), loses_power=True)
         self.offset, self.clock = self.offset + self.clock.seconds(), Clock()
         directory = self.disk.mount(self.clock)
-        self.stored = StoredItems(directory, self.clock, self.now, datacenter, "id", 72 * HOUR, is_enabled)
+        self.stored = StoredItems(directory, self.clock, self.now, datacenter, node_id, 72 * HOUR, is_enabled)
         self.stored.startService()
         self.settle()
 
@@ -105,6 +105,23 @@ class ItemTests(LoggingTestCase):
             self.offset += seconds
             self.start(**more)
             self.assertEqual((self.get(), self.disk.contents), (None, {}))
+
+    def test_otherNode(self):
+        """The files of an agent with another node ID are deleted."""
+        self.start(node_id="other")
+        self.assertEqual((self.get(), self.disk.contents), (None, {}))
+
+    def test_listedUntilExpiry(self):
+        """An expired item is not listed, even before it is deleted."""
+        for hours, keys in ((71, ["a"]), (2, [])):
+            self.offset += hours * HOUR
+            self.assertEqual([item.key for item in self.stored.items("test")], keys)
+
+    def test_knownServers(self):
+        """Each server of the cluster is noted once, also while it is down."""
+        for _ in range(2):
+            self.stored.limits.note_cluster(ClusterMarks(CLUSTER.roots, ("other",)))
+        self.assertEqual(self.stored.limits.cluster.servers, ("other", "server"))
 
     def test_age(self):
         """Restarts do not extend the use."""

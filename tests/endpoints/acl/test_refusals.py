@@ -241,6 +241,11 @@ class RedirectTests(_ACLTestCase):
         self.server.check_shared_write = Mock(side_effect=Unavailable("two primaries"))
         self.assertRefused("two primaries", redirect, shared, self.server)
 
+    def test_resolvedInPrimary(self):
+        """The primary datacenter does not redirect the request for a token."""
+        request = ACLTokenGetRequest(token_id="unknown", token_id_type=BY_SECRET, datacenter="dc1")
+        self.assertEqual(redirects.redirect_resolution(request, self.server), request)
+
     def test_beforeReplication(self):
         """Until the tokens are replicated, only a local token is resolved here by its secret."""
         self.becomes_secondary()

@@ -127,3 +127,17 @@ class IndexedReadTests(SynchronousTestCase):
         store = catalog(0)
         self.assertIs(store.of_peer_for_reading("east"), store.of_peer_for_reading("west"))
         self.assertEqual(store.tables.imported, {})
+
+
+class MeshGatewayTests(SynchronousTestCase):
+    """The dump of mesh gateways that proxies read."""
+
+    def test_index(self):
+        """Only this dump keeps its index when another service is registered."""
+        of_proxies = {"use_service_kind": True, "service_kind": "mesh-gateway", "nodes_only": True}
+        for other in ({}, {"use_service_kind": False}, {"service_kind": ""}, {"nodes_only": False}):
+            it, request, indexes = Driven(), ServiceDumpBody(**of_proxies | other), set()
+            for name, kind in (("gateway", "mesh-gateway"), ("web", "")):
+                it.register(name, service=NodeService(id=name, service=name, kind=kind))
+                indexes.add(read(it.store, "Internal.ServiceDump", request, ALLOW_ALL)[0])
+            self.assertEqual(len(indexes), 2 if other else 1, other)
