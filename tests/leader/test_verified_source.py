@@ -111,6 +111,12 @@ class AcceptanceTests(VerifyingTestCase):
         self.assert_follows(self.source(leader, identity("p"), datacenter="dc5"))
         self.assertEqual(leader.agreement.stored(), "")
 
+    def test_keysWhileVotersDisagree(self):
+        """A source of keys does not wait until the voters agree on the primary."""
+        leader = RoleLeader().with_own_data()
+        leader.voter.primary_datacenter = "dc1"
+        self.assert_follows(self.source(leader, identity("p"), datacenter="dc5"))
+
     def test_nothingNew(self):
         """A check that learns nothing writes nothing."""
         leader = following("dc0", "o")
