@@ -7,11 +7,13 @@ from typing import Any
 
 from twisted.internet import reactor
 from twisted.internet.defer import inlineCallbacks
-from twisted.trial.unittest import TestCase
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.waiting import working_seconds
 from txconsul.gossip import GossipPool
 from txconsul.net.direct import DirectNetwork
+from txconsul.net.memory import Wire
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.settings import Settings
 from txconsul.swim.timing import GossipTiming
@@ -50,3 +52,25 @@ class PoolCase(TestCase):
     def alive(self, pool: GossipPool) -> set[str]:
         """Return the members that a node considers alive."""
         return {one.name for one in pool.core.members if one.status is MemberStatus.ALIVE}
+
+
+class MemoryPoolCase(SynchronousTestCase):
+    """Pools on a simulated network. They send no probes."""
+
+    def setUp(self) -> None:
+        self.clock = Clock()
+        self.wire = Wire(self.clock, Random(1))
+
+    def advance(self, seconds: float) -> None:
+        """Let time pass."""
+        self.clock.pump([0.02] * round(seconds * 50))
+
+    def open(self, number: int, name: str = "", **options: Any) -> GossipPool:
+        """Return a node in its own pool."""
+        name, host = name or f"n{number}", f"10.0.0.{number}"
+        settings = Settings(timing=GossipTiming(probe_interval=0, push_pull_interval=0))
+        network = self.wire.host(name, host)
+        pool = GossipPool(network, name, host=host, port=7946, settings=settings, random=Random(1), **options)
+        pool.startService()
+        self.addCleanup(pool.stopService)
+        return pool

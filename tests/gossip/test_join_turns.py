@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from pathlib import Path
-from random import Random
 
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.gossip.pools import MemoryPoolCase
 from txconsul.driver import TimeSlicer
-from txconsul.gossip import GossipPool, protocol
-from txconsul.gossip.join_turns import WAIT_SECONDS_MAX
-from txconsul.net.memory import Wire
+from txconsul.gossip import protocol
+from txconsul.gossip.join_turns import STALL_SECONDS, WAIT_SECONDS_MAX, JoinTurns
 from txconsul.serf.rejoining import RejoinRule
-from txconsul.serf.settings import Settings
-from txconsul.swim.timing import GossipTiming
+from txconsul.swim.outputs import StreamRequest
+from txconsul.swim.stream import PushPull
 
 
 class FirstByteOnly(Protocol):
@@ -32,30 +32,15 @@ class AlwaysLooks(RejoinRule):
         return True
 
 
-class JoinTurnsTests(SynchronousTestCase):
+class JoinTurnsTests(MemoryPoolCase):
     """The members 1 to 3 respond at once. Node 9 reads slowly, as if their pool were large."""
 
     def setUp(self):
-        self.clock = Clock()
-        self.wire = Wire(self.clock, Random(1))
+        super().setUp()
         self.members = [self.open(number) for number in (1, 2, 3)]
         for member in self.members[1:]:
             member.join("10.0.0.1", 7946)
         self.advance(1)
-
-    def advance(self, seconds):
-        """Let time pass."""
-        self.clock.pump([0.02] * round(seconds * 50))
-
-    def open(self, number, **options):
-        """Return a node in its own pool."""
-        name, host = f"n{number}", f"10.0.0.{number}"
-        settings = Settings(timing=GossipTiming(probe_interval=0, push_pull_interval=0))
-        network = self.wire.host(name, host)
-        pool = GossipPool(network, name, host=host, port=7946, settings=settings, random=Random(1), **options)
-        self.successResultOf(pool.open())
-        self.addCleanup(pool.stopService)
-        return pool
 
     def open_slow(self, seconds, stored=(), **options):
         """Return node 9, which takes so many seconds to decode a state, and has these nodes in its snapshot."""
@@ -87,6 +72,46 @@ class JoinTurnsTests(SynchronousTestCase):
         node.rejoin()
         self.advance(8)
         self.assertEqual(node.counts["tcp.connect"], 1)
+
+    def hold_up_rejoin(self, other_host):
+        """Return a node whose rejoin waits for a join through another host, and its only stored member."""
+        node = self.open_slow(1, stored=(4,))
+        self.clock.pump([1] * 15)  # the rejoin of its start fails
+        stored = self.open(4)
+        node.join(other_host, 7946).addErrback(lambda _: None)
+        self.advance(0.5)
+        node.rejoin()
+        return node, stored
+
+    def hear_of(self, node, other):
+        """Let a node learn of another from a packet."""
+        member = other.core.swim.me
+        node.do(lambda core, now: core.receive(member.alive(), member.address, now))
+
+    def assertRejoinsThrough(self, member):
+        """Check that the node soon rejoins through a member."""
+        with capturedLogs() as events:
+            self.advance(4)
+        self.assertIn(f"Rejoined through {member.name}", [*map(formatEvent, events)])
+
+    def test_otherJoinLacksMember(self):
+        """The rejoin goes on if the stored member is unknown after the other join."""
+        _, stored = self.hold_up_rejoin("10.0.0.1")
+        self.assertRejoinsThrough(stored)
+
+    def test_otherJoinWithGoneMember(self):
+        """The rejoin goes on if the stored member counts as gone after the other join."""
+        node, stored = self.hold_up_rejoin("10.0.0.1")
+        self.hear_of(node, stored)
+        node.core.members.mark_gone("n4", self.clock.seconds(), has_left=True)
+        self.assertRejoinsThrough(stored)
+
+    def test_memberKnownFromPacket(self):
+        """The rejoin goes on if the stored member is alive, but no join has fetched its state."""
+        self.wire.host("n8", "10.0.0.8").listen("tcp:7946", Factory.forProtocol(FirstByteOnly))
+        node, stored = self.hold_up_rejoin("10.0.0.8")
+        self.hear_of(node, stored)
+        self.assertRejoinsThrough(stored)
 
     def test_partOfThePool(self):
         """A response with only a part of the stored members does not count as the pool's state."""
@@ -140,3 +165,32 @@ class JoinTurnsTests(SynchronousTestCase):
         self.assertNoResult(turn)
         self.advance(1)
         self.assertEqual((turn.called, joined.called), (True, False))
+
+
+class UnrelatedResponseTests(SynchronousTestCase):
+    """A response holds up nothing unless it belongs to a join that is under way."""
+
+    ADDRESS = bytes([10, 0, 0, 1]), 7946
+
+    def holds_up(self, *, has_looked=True, to=ADDRESS, join=True):
+        """Return whether others wait for the response to a push/pull with another number than the join's."""
+        clock = Clock()
+        turns = JoinTurns(clock)
+        turns.started(1, self.ADDRESS)
+        if has_looked:
+            turns.has_read(StreamRequest(1, self.ADDRESS, PushPull(False, [], b""), 10.0), is_complete=True)
+        turns.reading(StreamRequest(2, to, PushPull(join, [], b""), 10.0))
+        clock.advance(STALL_SECONDS)
+        return not turns.wait().called
+
+    def test_joinAfterLook(self):
+        self.assertTrue(self.holds_up())
+
+    def test_withoutLook(self):
+        self.assertFalse(self.holds_up(has_looked=False))
+
+    def test_otherAddress(self):
+        self.assertFalse(self.holds_up(to=(bytes([10, 0, 0, 2]), 7946)))
+
+    def test_periodicPushPull(self):
+        self.assertFalse(self.holds_up(join=False))

@@ -26,6 +26,7 @@ class Raft:
         self.core.responding = lambda now: self.responding
         self.servers = dict.fromkeys(voters, Suffrage.VOTER) | dict.fromkeys(nonvoters, Suffrage.NONVOTER)
         self.addresses: dict[str, str] = {}
+        self.successors: list[str] = []
         self.broken = False
 
     def last_contact(self) -> float:
@@ -62,3 +63,8 @@ class Raft:
     def remove(self, id: str) -> Deferred[int]:
         """Remove a server."""
         return self._change(id, None)
+
+    def transfer_leadership(self, id: str) -> Deferred[None]:
+        """Record the successor, and stay the leader."""
+        self.successors.append(id)
+        return succeed(None)

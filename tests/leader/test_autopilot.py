@@ -10,6 +10,7 @@ from tests.leader.fake_raft import UP_TO_DATE, Raft
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot
+from txconsul.leader.gossip_quorum import OUTAGE_SECONDS
 from txconsul.leader.guards import OpenAdmission
 from txconsul.leader.raft_membership import ACT_SECONDS, RaftMembership
 from txconsul.raft.autopilot import ChangeKind, Known, NodeStatus, ServerChange
@@ -151,6 +152,41 @@ class AutopilotTests(SynchronousTestCase):
         self.pass_(ACT_SECONDS)
         self.assertEqual("".join(raft.servers), "abcd")
         self.assertEqual(gossip.forced, ["node-d"])
+
+    def test_respondsInRaft(self) -> None:
+        """A server that responds in Raft stays if it has failed in gossip, but not if it has left."""
+        raft, gossip = Raft("abcde"), Gossip("abcde")
+        raft.responding = set("bcde")
+        gossip.known["d"] = gossip.known["d"]._replace(status=NodeStatus.FAILED)
+        gossip.known["e"] = gossip.known["e"]._replace(status=NodeStatus.LEFT)
+        self.make(raft, gossip)
+        self.pass_(ACT_SECONDS)
+        self.assertEqual(gossip.forced, ["node-e"])
+
+    def test_missingInGossip(self) -> None:
+        """Suspect, failed and unknown servers are reported as missing."""
+        gossip = Gossip("abc")
+        gossip.known["b"] = gossip.known["b"]._replace(is_suspect=True)
+        gossip.known["c"] = gossip.known["c"]._replace(status=NodeStatus.FAILED)
+        self.assertEqual(self.make(Raft("abcd"), gossip).missing_in_gossip(), ("b", "c", "d"))
+
+    def test_noRemovalWithoutGossip(self) -> None:
+        """A leader without a quorum in gossip removes no server."""
+        self.make(Raft("abc"), Gossip("a"))
+        self.assertEqual(self.tending.dead_server_removals(), [])
+
+    def test_handOverAfterChange(self) -> None:
+        """A leader without gossip chooses its successor only when the change that is under way has ended."""
+        raft, gossip, removal = Raft("abc", "d"), Gossip("abc"), Deferred()
+        gossip.answers = dict.fromkeys("bc", UP_TO_DATE._replace(missing_in_gossip=("a",)))
+        self.patch(raft, "remove", lambda id: removal)
+        self.make(raft, gossip)
+        self.tending.carry_out(lambda: [ServerChange(ChangeKind.REMOVE, "d")])
+        self.pass_(2 * OUTAGE_SECONDS)
+        gossip.answers["b"] = gossip.answers["b"]._replace(is_frozen=True)
+        removal.callback(1)
+        self.pass_(CHECK_SECONDS)
+        self.assertEqual(raft.successors, ["c"])
 
     def test_changeFails(self) -> None:
         """A failed change ends the round, and is retried in the next one."""

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.gossip import GossipWorld
 from tests import slow
 from txconsul.leader.autopilot import CHECK_SECONDS
-from txconsul.leader.gossip_quorum import GossipQuorum
+from txconsul.leader.gossip_quorum import HAND_OVER_SECONDS, OUTAGE_SECONDS, RECOVERY_SECONDS, GossipQuorum
 from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
 from txconsul.records.raft.log import Configuration, Server, Suffrage
@@ -88,3 +89,101 @@ class HandOverTests(SynchronousTestCase):
     def test_unknownSite(self):
         """If gossip does not know the followers, the nodes of the catalog count."""
         self.assertTrue(Leader(3, unknown=20).hands_over(3))
+
+
+class QuorumTestCase(SynchronousTestCase):
+    """A leader whose pings reach nobody."""
+
+    def setUp(self):
+        self.leader, self.clock = Leader(1), Clock()
+        self.servers = self.leader.health.servers
+        self.quorum = GossipQuorum(self.leader, self.leader, self.leader, self.clock)
+
+    def miss(self, ids, seconds):
+        """Let the leader's gossip miss these servers for a time."""
+        self.leader.missing = tuple(ids)
+        self.quorum.check()
+        self.clock.advance(seconds)
+        self.quorum.check()
+
+    def report(self, id, **stats):
+        """Change what a server reports."""
+        self.servers[id].stats = self.servers[id].stats._replace(**stats)
+
+
+class TrustTests(QuorumTestCase):
+    def test_withoutQuorum(self):
+        """Trust ends with the quorum, before that is an outage."""
+        self.miss("bc", 0)
+        self.assertFalse(self.quorum.is_trusted())
+
+    def test_missedByFollowers(self):
+        for id in "bc":
+            self.report(id, missing_in_gossip=("a",))
+        self.assertFalse(self.quorum.is_trusted())
+
+    def test_missesItself(self):
+        """The leader counts for its own quorum, also while it leaves the pool."""
+        self.miss("ab", 0)
+        self.assertTrue(self.quorum.is_trusted())
+
+    def test_nonvotersDoNotCount(self):
+        nonvoters = [Server(id=id, address=id, suffrage=Suffrage.NONVOTER) for id in "de"]
+        self.leader.configuration = Configuration(servers=(*Leader.configuration.servers, *nonvoters))
+        self.miss("bc", 0)
+        self.assertFalse(self.quorum.is_trusted())
+
+    def test_afterShortFault(self):
+        self.miss("bc", OUTAGE_SECONDS - 1)
+        self.miss("", 0)
+        self.assertTrue(self.quorum.is_trusted())
+
+    def test_afterOutage(self):
+        """The other members get time to return."""
+        self.miss("bc", OUTAGE_SECONDS)
+        self.miss("", RECOVERY_SECONDS - 1)
+        self.assertFalse(self.quorum.is_trusted())
+        self.miss("", 1)
+        self.assertTrue(self.quorum.is_trusted())
+
+
+class SuccessorTests(QuorumTestCase):
+    """Of two equal followers, C{b} is chosen."""
+
+    def successor(self, after=OUTAGE_SECONDS):
+        """Return the ID of the server to which the leader hands over after this time without gossip, or None."""
+        self.miss("bc", after)
+        transfer = self.quorum.take_hand_over()
+        return transfer and transfer.id
+
+    def test_pauseBetweenAttempts(self):
+        self.assertEqual([*map(self.successor, (OUTAGE_SECONDS, HAND_OVER_SECONDS - 1, 1))], ["b", None, "b"])
+
+    def test_consulComesLast(self):
+        """A server that reports on its gossip is preferred."""
+        self.report("c", missing_in_gossip=("a",))
+        self.assertEqual(self.successor(), "c")
+
+    def test_earlierTerm(self):
+        self.report("b", last_term=0)
+        self.assertEqual(self.successor(), "c")
+
+    def test_frozen(self):
+        self.report("b", is_frozen=True)
+        self.assertEqual(self.successor(), "c")
+
+    def test_readReplica(self):
+        self.servers["b"].known = self.servers["b"].known._replace(read_replica=True)
+        self.assertEqual(self.successor(), "c")
+
+    def test_nonvoter(self):
+        self.servers["b"].is_voter = False
+        self.assertEqual(self.successor(), "c")
+
+    def test_silent(self):
+        self.servers["b"].reported_at = 0.0
+        self.assertEqual(self.successor(), "c")
+
+    def test_gossipFailsEverywhere(self):
+        self.report("b", missing_in_gossip=("a", "c"))
+        self.assertIsNone(self.successor())

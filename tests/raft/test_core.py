@@ -6,6 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.raft import single
 from tests.raft.cluster import TIMING, Cluster, configuration, entry, log_of, step_down
 from tests.raft.disk import ListLog
 from txconsul.errors import Corrupt, DiskFull, NoLeader, RequestRefused, Unavailable
@@ -501,3 +502,18 @@ class RestoreTests(SynchronousTestCase):
         cluster.elect("a")
         cluster["a"].add_nonvoter("d", "d:1", cluster.now)
         self.assertRaises(Unavailable, cluster["a"].start_restore, 1, cluster.now)
+
+
+class RespondingTests(SynchronousTestCase):
+    """Which followers respond to a leader."""
+
+    def test_newLeader(self) -> None:
+        """All count until they had time to reply."""
+        self.assertEqual(single.leader().responding(10.0), {"b", "c"})
+
+    def test_later(self) -> None:
+        """Only a reply within the heartbeat timeout counts."""
+        core = single.leader()
+        single.acknowledge(core, "b", core.log.last, 10.0, round=1)
+        single.acknowledge(core, "c", core.log.last, 10.0 + TIMING.heartbeat / 2, round=1)
+        self.assertEqual(core.responding(10.0 + TIMING.heartbeat * 1.25), {"c"})

@@ -4,12 +4,12 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.counting import LineCounter
-from tests.serf.large_pool import LoneNode, entry, join_of
+from tests.serf.large_pool import ADDRESS, LoneNode, entry, join_of
 from txconsul.agent.pools.tags import LANRules
 from txconsul.serf import node as serf_node
-from txconsul.serf.messages import MemberStatus
-from txconsul.swim.messages import MemberState
-from txconsul.swim.outputs import LogLine, NameConflict
+from txconsul.serf.messages import MemberStatus, PushPullState, write
+from txconsul.swim.messages import MemberState, Suspect, write_message
+from txconsul.swim.outputs import LogLine, NameConflict, SendPacket
 from txconsul.swim.stream import STEP_ENTRIES
 
 SIZE = 2 * STEP_ENTRIES + 10
@@ -67,6 +67,23 @@ class LargeStateTests(SynchronousTestCase):
         self.log_of_join(replace(entry(SIZE), name="me", addr=me.addr, incarnation=me.incarnation))
         self.assertEqual(self.node.swim.me.incarnation, me.incarnation + 1)
 
+    def test_confirmsSuspicion(self):
+        """An entry that repeats a known suspicion counts as a confirmation, which is sent on."""
+        self.node.receive(Suspect(from_="app-1", incarnation=1, node="app-0"), ADDRESS, self.lone.now)
+        outputs = self.lone.merge(join_of([replace(entry(0), state=int(MemberState.SUSPECT))])) + self.lone.run(0.2)
+        sent = b"".join(output.data for output in outputs if isinstance(output, SendPacket))
+        self.assertIn(write_message(Suspect(from_="me", incarnation=1, node="app-0")), sent)
+
+    def test_memberThatOnlySwimKnows(self):
+        """The entry of a pruned member does not disturb a join."""
+        self.node.members.erase("app-0")
+        self.assertEqual(self.log_of_join(entry(SIZE)), "")
+
+    def test_memberThatOnlySerfKnows(self):
+        """SWIM forgets a failed member long before Serf does."""
+        self.node.swim.members.forget([self.node.swim.members.get("app-0")])
+        self.assertEqual(self.log_of_join(entry(SIZE)), "")
+
     def test_timesOfIntents(self):
         self.assertEqual(self.node.members.l_times(), {"me": 0} | {one.name: 1 for one in self.entries})
 
@@ -85,3 +102,9 @@ class StepTests(SynchronousTestCase):
         with counter.counting():
             totals = [0, *(counter.lines for _ in lone.turns(0.1))]
         self.assertLess(max(map(int.__sub__, totals[1:], totals)), totals[-1] / 8)
+
+    def test_onlyLargeSerfStateIsSplit(self):
+        read = LoneNode().node.swim.delegate.read_state
+        for size, is_split in ((STEP_ENTRIES, False), (STEP_ENTRIES + 1, True)):
+            state = PushPullState(status_l_times={f"app-{number}": 1 for number in range(size)})
+            self.assertEqual(len([*read(write(state))]) > 1, is_split)

@@ -73,6 +73,13 @@ class LostResponseTests(SynchronousTestCase):
         self.pool.run(5.0)
         self.assertEqual(len(self.pool.outputs("n1", RingChanged)), 2)
 
+    def test_memberThatLeft(self) -> None:
+        """A member that had left before the query is not asked again."""
+        self.pool.nodes["n0"].members.mark_gone("n1", self.pool.now, has_left=True)
+        self.ask(INSTALL)
+        self.pool.run(5.0)
+        self.assertEqual(len(self.pool.outputs("n1", RingChanged)), 1)
+
     def test_laterChange(self) -> None:
         """A repetition does not undo a later change."""
         self.ask(INSTALL)

@@ -62,3 +62,12 @@ class SameTimeTests(SynchronousTestCase):
         self.intents.receive_leave(LeaveIntent(l_time=8, node="other"), 0)
         self.intents.receive_times({"other": 8}, [], 0)
         self.assertIs(self.members.get("other").status, MemberStatus.LEAVING)
+
+
+class EraseTests(SynchronousTestCase):
+    def test_aliveMember(self) -> None:
+        """An erased member no longer counts as alive."""
+        members = MemberStates("me", 300)
+        members.mark_joined(Member("other", bytes(4), 8301, {}, MemberStatus.ALIVE, bytes(6)))
+        members.erase("other")
+        self.assertEqual(members.alive_count, 0)

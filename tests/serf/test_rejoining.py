@@ -2,8 +2,10 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.serf.large_pool import ADDRESS, LoneNode
 from txconsul.serf.members import Member, MemberStates
 from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import RejoinRefused
 from txconsul.serf.rejoining import (
     FOLLOW_REBUILT_SECONDS,
     FOLLOW_SECONDS,
@@ -116,6 +118,10 @@ class ClientAgentTests(RuleTestCase):
         self.lose(1, 2)
         self.assertTrue(self.joins())
 
+    def test_formerAddressWithoutID(self):
+        self.lose(1, 2)
+        self.assertTrue(self.joins(server(1, "")))
+
     def test_leftMemberWhileOwnServerLives(self):
         self.lose_at_address(has_left=True)
         self.assertIsNone(self.wait_for(server(99, "")))
@@ -194,3 +200,11 @@ class FederationTests(RuleTestCase):
     def test_nameOfLivingDatacenter(self):
         self.know(server(5, "old", dc="dc2"))
         self.assertFalse(self.joins(server(99, "green", dc="dc2")))
+
+
+class EventTests(SynchronousTestCase):
+    def test_acceptedPool(self):
+        """A pool that may be joined causes no event of a refusal."""
+        node = LoneNode().node
+        self.assertEqual(node.rejoin_refusal(ADDRESS, [], 0.0), "")
+        self.assertNotIn(RejoinRefused, [*map(type, node.take_output())])

@@ -54,6 +54,12 @@ class LzwTests(SynchronousTestCase):
         self.assertRaises(BadCompression, decompress, bomb, 1 << 16)
         self.assertEqual(len(decompress(bomb, 1 << 20)), 1 << 20)
 
+    def test_undefinedCode(self) -> None:
+        """The next free code is refused directly after a clear code, and a higher one always."""
+        for codes in ((256, 258, 257), (256, 97, 259, 257)):
+            data = sum(code << 9 * position for position, code in enumerate(codes)).to_bytes(5, "little")
+            self.assertRaises(BadCompression, decompress, data, ENOUGH)
+
     def test_cutShort(self) -> None:
         """A stream without an end code is refused."""
         whole = compress(b"some text, some more text")

@@ -88,3 +88,8 @@ class ProbeTargetTests(SynchronousTestCase):
             self.add(f"new-{self.now}", 3)
             self.probe(1)
         self.assertIsNone(self.node.members.get("old-0"))
+
+    def test_sampleWithoutGoneMembers(self) -> None:
+        """A sample pings no member that has left."""
+        self.leave(self.add("app", 3)[1:])
+        self.assertEqual(len(self.node.ping_sample(self.now).pings), 1)

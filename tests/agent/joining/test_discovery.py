@@ -76,6 +76,11 @@ class ProviderTests(SynchronousTestCase):
             self.assertEqual(self.why(text), why)
         self.assertIn("refused", self.why("provider=inventory endpoint=tcp:h:1"))
 
+    def test_noList(self) -> None:
+        """A provider that returns no list is reported."""
+        self.patch(find_provider("inventory"), "addresses", lambda *_: None)
+        self.assertIn("returned NoneType, not a list", self.why("provider=inventory"))
+
     def test_silent(self) -> None:
         """A provider that does not respond is cancelled after a minute."""
         asked: list[Deferred[Any]] = []

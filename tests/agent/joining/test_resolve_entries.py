@@ -65,3 +65,15 @@ class ResolveEntriesTests(SynchronousTestCase):
         self.patch(EntryLookups, "addresses", lambda lookups: started.append(ref(lookups)) or addresses(lookups))
         self.successResultOf(self.resolve("10.0.0.2"))
         self.assertEqual([lookups() for lookups in started], [None])
+
+
+class EarlyJoinTests(SynchronousTestCase):
+    def test_oneAtATime(self) -> None:
+        """While a lookup hangs, a slow join of the other addresses is not started again."""
+        clock, joins = Clock(), []
+        entries = ["provider=a", "10.0.0.2"]
+        EntryLookups(
+            entries, lambda _: Deferred(), lambda found: joins.append(found) or Deferred(), clock, lambda _: None
+        ).addresses()
+        clock.pump([CHECK_SECONDS] * 3)
+        self.assertEqual(joins, [["10.0.0.2"]])

@@ -206,6 +206,31 @@ class ReconcileTests(SynchronousTestCase):
         self.hear(client("d", MemberStatus.FAILED), reaped=True)
         self.assertEqual([one.node for one in self.served.store.catalog.nodes()[1]], ["a"])
 
+    def test_reapedServer(self) -> None:
+        """A failed server that gossip forgets stays in the group only if it responds in Raft."""
+        self.lead(server("b"), server("c"))
+        self.raft.responding = {node_id("b")}
+        for name in "bc":
+            self.hear(server(name, MemberStatus.FAILED), reaped=True)
+        self.assertEqual([*self.raft.servers], ["a", node_id("b")])
+
+    def test_failedWithoutGossipQuorum(self) -> None:
+        """A leader whose gossip misses the other voters fails no node."""
+        self.lead(client("c"))
+        self.raft.servers |= dict.fromkeys("xy", Suffrage.VOTER)
+        self.hear(client("c", MemberStatus.FAILED))
+        self.assertEqual(self.health("c"), "passing")
+
+    def test_nothingToWithhold(self) -> None:
+        """Without a quorum in gossip, a failure that is already in the catalog causes no early round."""
+        self.lead(client("c"))
+        self.hear(client("c", MemberStatus.FAILED))
+        self.raft.servers |= dict.fromkeys("xy", Suffrage.VOTER)
+        self.hear(client("c", MemberStatus.FAILED))
+        self.gossip.all["d"] = client("d")  # only a round would find it
+        self.served.clock.advance(RETRY_SECONDS)
+        self.assertEqual(self.health("d"), "")
+
     def test_rebuilt(self) -> None:
         """A name that is alive with another ID replaces its node, which is logged once. Other changes do not."""
         self.lead(client("web"))

@@ -1,0 +1,67 @@
+"""A join is skipped only if the member at its address is alive."""
+
+from tests.gossip.pools import MemoryPoolCase
+from txconsul.agent.pools.client_join import ClientJoin
+from txconsul.agent.pools.flood_join import FLOOD_SECONDS, FloodJoin
+
+SERVER = {"role": "consul", "dc": "dc1", "port": "8300", "build": "1.21.4:", "vsn": "2", "wan_join_port": "7946"}
+
+
+class ClientJoinTests(MemoryPoolCase):
+    """A client agent has joined a pool with the server n1 and the client agent n2."""
+
+    def setUp(self):
+        super().setUp()
+        server, self.node = self.open(1, tags=SERVER), self.open(3)
+        for node in (self.open(2), self.node):
+            node.join(*server.address)
+            self.advance(0.2)
+
+    def contacts_member(self):
+        """Return whether a join through n2 exchanges states."""
+        ClientJoin(self.node, is_automatic=False).join("10.0.0.2", 7946)
+        self.advance(0.2)
+        return self.node.join_count == 2
+
+    def test_allAlive(self):
+        self.assertFalse(self.contacts_member())
+
+    def test_serverFailed(self):
+        self.node.core.members.mark_gone("n1", 0.0)
+        self.assertTrue(self.contacts_member())
+
+    def test_memberFailed(self):
+        self.node.core.members.mark_gone("n2", 0.0)
+        self.assertTrue(self.contacts_member())
+
+    def test_partOfThePool(self):
+        self.patch(type(self.node), "has_fetched_state", False)
+        self.assertTrue(self.contacts_member())
+
+
+class FloodJoinTests(MemoryPoolCase):
+    """The server n1 is alive in the LAN pool, and was joined to the WAN pool."""
+
+    def setUp(self):
+        super().setUp()
+        self.open(1, "n1.dc1")
+        lan, self.wan = self.open(2, "n1", tags=SERVER, advertise=("10.0.0.1", 8301)), self.open(3)
+        flood = FloodJoin(lan, self.wan, "dc1", self.clock)
+        flood.startService()
+        self.addCleanup(flood.stopService)
+        self.advance(0.2)
+        self.joins_in_next_round()
+
+    def joins_in_next_round(self):
+        """Return how many joins the next round makes."""
+        before = self.wan.join_count
+        self.clock.advance(FLOOD_SECONDS)
+        self.advance(0.2)
+        return self.wan.join_count - before
+
+    def test_alive(self):
+        self.assertEqual(self.joins_in_next_round(), 0)
+
+    def test_failed(self):
+        self.wan.core.members.mark_gone("n1.dc1", self.clock.seconds())
+        self.assertEqual(self.joins_in_next_round(), 1)

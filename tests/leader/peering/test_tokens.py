@@ -1,0 +1,40 @@
+"""The secret of a token is exchanged only while its peering is active."""
+
+from unittest.mock import Mock
+
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.errors import PermissionDenied
+from txconsul.leader.peering.tokens import PeeringTokens
+from txconsul.records.peer_stream import ExchangeSecretRequest
+from txconsul.records.peering import GenerateTokenSecret, Peering, RemoteInfo, SecretsWriteRequest
+from txconsul.state.store import Store
+
+ID, SECRET, NEW_SECRET = (f"00000000-0000-4000-8000-{number:012}" for number in (1, 2, 3))
+
+
+class EndedPeeringTests(SynchronousTestCase):
+    """The peer has terminated a peering with an unused token."""
+
+    def setUp(self):
+        self.store = Store()
+        secrets = SecretsWriteRequest(peer_id=ID, generate_token=GenerateTokenSecret(establishment_secret=SECRET))
+        self.store.peerings.write(1, Peering(id=ID, name="two"), secrets)
+        self.store.peerings.terminate(2, ID)
+
+    def assertRefused(self):
+        """Check that the token's secret is refused without a write."""
+        peers = Mock(apply=lambda *_: self.fail("the secret was exchanged"))
+        tokens = PeeringTokens(
+            self.store, Mock(), Clock(), peers, RemoteInfo(), lambda: NEW_SECRET, has_mesh=True, has_port=True
+        )
+        request = ExchangeSecretRequest(peer_id=ID, establishment_secret=SECRET)
+        self.failureResultOf(tokens.exchange_secret(request), PermissionDenied)
+
+    def test_terminated(self):
+        self.assertRefused()
+
+    def test_deleted(self):
+        self.store.peerings.delete(3, "two")
+        self.assertRefused()
