@@ -8,6 +8,7 @@ from pathlib import Path
 
 from tests import slow
 from tests.client.mesh_programs import Greeter, Keeping, ProgramsTestCase
+from tests.client.simulated import ClientTestCase
 from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.client import Client, MeshClientEndpoint
@@ -158,6 +159,23 @@ class StreamTests(DataPlaneTestCase):
         for _ in range(6):
             self.assertWorks(endpoint)
         self.assertEqual((first.is_lost, len(refusing)), (False, 1))
+
+
+class SubscriberTests(ClientTestCase):
+    def test_fork(self):
+        """A subscriber that a child has inherited leaves the parent's data plane."""
+        subscriber = Subscriber(self.client._connection)
+        parents = subscriber.plane
+        self.patch(os, "getpid", lambda: 0)
+        self.assertIsNot(subscriber.plane, parents)
+
+    def test_otherAgent(self):
+        """A subscriber follows its client to the data plane of another agent."""
+        connection = self.client._connection
+        subscriber, other = Subscriber(connection), self.cluster.add(server=False)
+        before = subscriber.plane
+        connection.move_to(connection.first_agent.settings._replace(address=f"{other.address}:8500"))
+        self.assertIsNot(subscriber.plane, before)
 
 
 class TokenFileTestCase(DataPlaneTestCase):

@@ -9,6 +9,7 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds
+from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.instances import InstanceGroup
 from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.rules import IntentionRules
@@ -93,6 +94,14 @@ class LeadingSlashesTests(SynchronousTestCase):
     def test_denialOfTwoSlashes(self):
         """It also holds for escaped ones, since other frameworks do not merge them."""
         self.assertEqual(self.verdicts({"PathPrefix": "//"}, b"//a", b"/%2Fa"), {"deny"})
+
+
+class RequirementsTests(SynchronousTestCase):
+    def test_expose(self):
+        """C{Expose} counts in either entry, but only if it exposes something."""
+        for expose, expected in ({}, False), ({"Checks": False}, False), ({"Checks": True}, True):
+            for entries in ({"Expose": expose}, {}), ({}, {"Expose": expose}):
+                self.assertEqual(Requirements({}, *entries).has_expose, expected, entries)
 
 
 class InstanceGroupTests(SynchronousTestCase):

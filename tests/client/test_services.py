@@ -285,6 +285,25 @@ class RegistrationTests(ClientTestCase):
 
         self.assertIn("service name", str(self.assertRaises(Refused, self.result, serve())).lower())
 
+    def test_refusedSuccessor(self) -> None:
+        """A refused registration does not deregister the instance that has its ID."""
+        self.result(self.client.services.register("web", 80, id="web-80"))
+        self.assertRaises(Refused, self.result, self.hold(self.program, meta={"invalid key": ""}))
+        self.cluster.advance(1)
+        self.assertEqual(self.healthy(), ["web-80"])
+
+    def test_lostResponse(self) -> None:
+        """An instance is also deregistered if the response to its registration was lost."""
+        self.result(self.client.services.healthy("web"))  # opens the connection
+        self.cluster.wire.cut(["server1"], ["program"])
+        registration = self.client.services.registered("web", 80)
+        with self.assertLogs(LOG, "WARNING"):
+            self.result(registration.open())
+        self.assertEqual(self.healthy(), ["web-80"])
+        self.cluster.mend()
+        self.result(registration.close())
+        self.assertEqual(self.cluster["server1"].ask("GET", "/v1/agent/services").json(), {})
+
 
 class _Listener:
     """An endpoint on the simulated network."""

@@ -39,7 +39,7 @@ def served(test):
         self.address = listener.getsockname()
         config = uvicorn.Config(only_lifespan, log_config=None, ws="none", root_path="/base", limit_concurrency=1)
         config.load()
-        server = ExposedServer(self.app, Exposure(listener, ["/metrics", "/slow"]), config)
+        server = ExposedServer(self.app, Exposure(listener, ["/metrics", "/slow", "/stream"]), config)
         config.loaded_app = server.during_lifespan(only_lifespan)
         await (lifespan := LifespanOn(config)).startup()
         try:
@@ -58,6 +58,8 @@ class ExposedServerTests(SynchronousTestCase):
         self.seen.put_nowait({**scope, **await receive()})
         if scope["path"] == "/base/slow":
             await self.may_respond.wait()
+        if scope["path"] == "/base/stream":
+            self.seen.put_nowait(await receive())
         await send({"type": "http.response.start", "status": 200})
         await send({"type": "http.response.body"})
 
@@ -95,6 +97,19 @@ class ExposedServerTests(SynchronousTestCase):
         self.assertTrue(self.seen.empty())
 
     @served
+    async def test_noWebSocket(self):
+        """Neither another upgrade nor that word in another header makes a request a WebSocket."""
+        self.assertEqual(await self.status("GET /metrics", "Upgrade: h2c", "User-Agent: websocket-probe"), 200)
+
+    @served
+    async def test_disconnect(self):
+        """An application that reads on learns that the client has left, and still gets no body."""
+        await self.connect("GET /stream HTTP/1.1\r\nHost: web\r\nContent-Length: 3\r\n\r\nabc")
+        await self.seen.get()
+        self.writers[0].close()
+        self.assertEqual(await self.seen.get(), {"type": "http.disconnect"})
+
+    @served
     async def test_dropped(self):
         """The application gets no certificate header in any spelling, and no body."""
         forged = "X-Forwarded-Client-Cert: a", "x_forwarded-client_CERT: b"
@@ -111,6 +126,12 @@ class ExposedServerTests(SynchronousTestCase):
         self.assertEqual(await idle.read(), b"")
         self.may_respond.set()
         self.assertIn(b"200", await busy.readline())
+
+    @served
+    async def test_idleAfterResponse(self):
+        """A connection that has got its response can be replaced too."""
+        self.patch(exposed_server, "CONNECTIONS_MAX", 1)
+        self.assertEqual([await self.status("GET /metrics") for _ in range(2)], [200, 200])
 
     @served
     async def test_requestLimit(self):
@@ -157,4 +178,4 @@ class OpenExposureTests(SynchronousTestCase):
         """The error names a port that is in use, even if its owner would share it."""
         with socket.create_server(("127.0.0.1", 0), reuse_port=hasattr(socket, "SO_REUSEPORT")) as other:
             port = other.getsockname()[1]
-            self.assertIn(f"cannot listen at 127.0.0.1:{port}", self.refusal(port))
+            self.assertIn(f"cannot listen at 127.0.0.1:{port}", self.refusal(port, "/metrics", "/a%20b"))

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import uvicorn
 from twisted.trial.unittest import SynchronousTestCase
+from uvicorn.protocols.http import h11_impl
 
+from txconsul.client.web import exposed_server, native_app
 from txconsul.client.web import uvicorn as mesh_uvicorn
 from txconsul.client.web.caller import KEY, UnverifiedCaller, caller_of
 from txconsul.client.web.uvicorn import UnsafeServer, run, run_command_line
@@ -40,6 +44,11 @@ class StartTests(SynchronousTestCase):
         self.patch(mesh_uvicorn, "_CONFIG_PARAMETERS", {})
         self.assertIn("0.47", str(self.assertRaises(UnsafeServer, run, "main:app", service="web")))
 
+    def test_changedSupervisor(self):
+        """A release is refused if its parent process would not tell when it stops the workers."""
+        self.patch(mesh_uvicorn._main, "Multiprocess", object)
+        self.assertIn("terminate_all", str(self.assertRaises(UnsafeServer, run, "main:app", service="web")))
+
     def test_otherConfiguration(self):
         """If uvicorn has not used our configuration, which has the checks, its worker does not start."""
         run("main:app", service="web")
@@ -59,6 +68,47 @@ class StartTests(SynchronousTestCase):
 
         for protocol in (WithoutState, WithOwnApp):
             self.assertRaises(UnsafeServer, mesh_uvicorn._check_protocols, protocol, None)
+
+
+class ExposedApplicationTests(SynchronousTestCase):
+    """What a worker gives to the server of the exposed port."""
+
+    def setUp(self):
+        self.app, self.make_server = lambda scope, receive, send: None, Mock()
+        self.patch(native_app, "NativeService", Mock())
+        self.patch(exposed_server, "ExposedServer", self.make_server)
+
+    def load(self, exposure, **options):
+        options = {"interface": "asgi3", "http": "h11", "ws": "none", "log_config": None, **options}
+        (config := mesh_uvicorn._MeshConfig({}, exposure, self.app, **options)).load()
+        return config.loaded_app
+
+    def test_onlyIfExposed(self):
+        with_server = self.make_server.return_value.during_lifespan.return_value
+        self.assertEqual([self.load(exposure) is with_server for exposure in (None, Mock())], [False, True])
+
+    def test_asgi(self):
+        """The application comes without the middleware that trusts the headers of proxies."""
+        for proxy_headers in (False, True):
+            self.load(Mock(), proxy_headers=proxy_headers)
+            self.assertIs(self.make_server.call_args.args[0], self.app)
+
+    def test_wsgi(self):
+        """The adapter calls the application directly, so it looks for no caller."""
+        self.load(Mock(), interface="wsgi")
+        self.flushWarnings()  # uvicorn prefers a2wsgi
+        self.assertIs(self.make_server.call_args.args[0].app, self.app)
+
+    def test_changedProtocol(self):
+        """That server uses h11, so this protocol is checked even if the mesh's server has another one."""
+
+        class Other:
+            def __init__(self, config, server_state, app_state):
+                self.app = config.loaded_app
+
+        self.patch(h11_impl.H11Protocol, "__init__", lambda protocol, config, server_state: None)
+        self.load(None, http=Other)
+        self.assertRaises(UnsafeServer, self.load, Mock(), http=Other)
 
 
 class CallerTests(SynchronousTestCase):

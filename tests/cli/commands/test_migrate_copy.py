@@ -9,6 +9,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
+from tests.cli.other_users import can_give_files_to
 from txconsul.cli.commands.migrate import copy
 from txconsul.codec import gomsgpack
 from txconsul.records.raft.log import Configuration, Entry, Server
@@ -63,7 +64,7 @@ class CopyTests(SynchronousTestCase):
             path.parent.mkdir(0o750, parents=True, exist_ok=True)
             path.write_text(f"content of {name}")
             path.chmod(COPIED.get(name, 0o644))
-        if os.geteuid() == 0:
+        if can_give_files_to(1234, 5678):
             for path in [self.old, *self.old.rglob("*")]:
                 os.chown(path, 1234, 5678)
 
@@ -166,6 +167,21 @@ class CopyTests(SynchronousTestCase):
             path.unlink()
             moved.rename(path)
         self.assertFalse(self.new.exists())
+
+    def test_linkAfterCheck(self):
+        """Nothing is copied if a link replaces a folder between the check and the reading."""
+        secret, other_owner = self.old.with_name("secret"), copy.other_owner
+        secret.mkdir()
+        (secret / "0a").write_text("of root")
+
+        def replace_folder(directory):
+            (self.old / "services").rename(self.old / "moved")
+            (self.old / "services").symlink_to(secret)
+            return other_owner(directory)
+
+        self.patch(copy, "other_owner", replace_folder)
+        self.assertIn("0a was replaced meanwhile", invoke("migrate", "copy", str(self.old), str(self.new)).err)
+        self.assertEqual(os.listdir(self.new), [])
 
     def test_failure(self):
         """After an error the new directory is empty, so that the command can be repeated."""

@@ -9,6 +9,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
+from tests.cli.other_users import can_give_files_to
 from txconsul.agent.lifecycle.startup import explain_error
 from txconsul.agent.server import stores
 from txconsul.agent.server.backends import find_backend
@@ -30,7 +31,7 @@ def give(root, user=USER):
 
 
 class OtherOwnerTests(SynchronousTestCase):
-    skip = "only root can act as another user" if os.geteuid() else None
+    skip = None if can_give_files_to(USER + 1, USER + 1) else "this process cannot act as another user"
 
     def setUp(self):
         self.data = Path(self.mktemp()).absolute()

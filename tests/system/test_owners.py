@@ -1,0 +1,27 @@
+"""The owners of files."""
+
+import sys
+from types import SimpleNamespace
+from unittest import skipIf
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.system import owners
+
+
+class OwnerTests(SynchronousTestCase):
+    def test_otherOwner(self):
+        """Only root acts as another user, and only for a directory that is not its own."""
+        for user, owner, expected in (0, 54321, "54321"), (0, 0, None), (54321, 54321, None), (54322, 54321, None):
+            self.patch(owners, "user_id", Mock(return_value=user))
+            self.patch(owners, "os", SimpleNamespace(stat=Mock(return_value=SimpleNamespace(st_uid=owner))))
+            self.assertEqual(owners.other_owner("data"), expected, (user, owner))
+
+    @skipIf(sys.platform == "win32", "users have no numbers")
+    def test_name(self):
+        self.assertEqual(owners.user_name(0), "root")
+
+    def test_noNameOnWindows(self):
+        self.patch(owners, "sys", SimpleNamespace(platform="win32"))
+        self.assertEqual(owners.user_name(0), "0")

@@ -1,0 +1,60 @@
+"""L{GuardedApp} without a server or an agent."""
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.waiting import eventually_in_asyncio
+from txconsul.client.mesh.connection_requirements import Requirements
+from txconsul.client.mesh.rules import IntentionRules
+from txconsul.client.web import guarded_app
+from txconsul.client.web.guarded_app import CONNECTION_KEY, GuardedApp
+from txconsul.client.web.mesh_listener import ConnectedService
+from txconsul.connect.spiffe import ServiceID
+
+
+class GuardedAppTests(SynchronousTestCase):
+    def setUp(self):
+        self.patch(guarded_app, "REVIEW_SECONDS", 0)
+        self.inbound = Mock(has_outdated_intentions=lambda: False, subscriber=Mock(change_of=AsyncMock()))
+        self.set_default(allow=True)
+        self.connection = Mock(peer=ConnectedService(ServiceID("trust.consul", "dc1", "shop"), 1, b""))
+        self.app, self.send = AsyncMock(), AsyncMock()
+        self.guarded = GuardedApp(self.app, Mock(inbound=self.inbound), "", has_lifespan=False)
+
+    def set_default(self, *, allow):
+        credentials = Mock(requirements=Requirements({}, {}, {"Protocol": "http"}))
+        self.inbound.present.return_value = credentials, IntentionRules("web", [], allow)
+
+    def request(self, kind, *headers):
+        scope = {"type": kind, "raw_path": b"/", "query_string": b"", "headers": [(b"host", b"web"), *headers]}
+        return self.guarded({**scope, "state": {CONNECTION_KEY: self.connection}}, None, self.send)
+
+    def test_scheme(self):
+        """The application gets the scheme that the caller names, if that is one of HTTP."""
+        for named, expected in (b"http", "http"), (b"ftp", "https"):
+            asyncio.run(self.request("http", (b"x-forwarded-proto", named)))
+            self.assertEqual(self.app.call_args.args[0]["scheme"], expected)
+
+    def test_deniedWebSocket(self):
+        self.set_default(allow=False)
+        asyncio.run(self.request("websocket"))
+        self.send.assert_called_once_with({"type": "websocket.close"})
+
+    def test_deniedAfterHandler(self):
+        """A denial ends a WebSocket whose connection has outlived its handler."""
+
+        async def run():
+            await self.request("websocket")
+            self.assertIn(self.connection, self.guarded._sockets)
+            self.set_default(allow=False)
+            await eventually_in_asyncio(lambda: self.connection.abort.called)
+
+        asyncio.run(run())
+
+    def test_closedWebSocket(self):
+        """A closed WebSocket is forgotten."""
+        self.connection.is_open.return_value = False
+        asyncio.run(self.request("websocket"))
+        self.assertEqual((self.app.call_count, self.guarded._sockets), (1, {}))
