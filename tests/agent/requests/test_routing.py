@@ -147,7 +147,7 @@ class RoutingTests(SynchronousTestCase):
     def test_ownDatacenterInWAN(self) -> None:
         """The WAN pool adds no address for a server of this datacenter."""
         self.pools.say(EventKind.JOIN, member("server1.dc1", 1, port="8302"), wan=True)
-        self.assertIsNone(self.routing.router.find("dc1", "10.0.0.1:8302"))
+        self.assertRaises(NoPathToDatacenter, self.routing.router.remote_server, "dc1")
 
     def test_distances(self) -> None:
         """Other datacenters are listed in the order of their distance."""

@@ -135,7 +135,7 @@ class MeshGatewayTests(SynchronousTestCase):
     def test_index(self):
         """Only this dump keeps its index when another service is registered."""
         of_proxies = {"use_service_kind": True, "service_kind": "mesh-gateway", "nodes_only": True}
-        for other in ({}, {"use_service_kind": False}, {"service_kind": ""}, {"nodes_only": False}):
+        for other in ({}, {"use_service_kind": False}, {"service_kind": "ingress-gateway"}, {"nodes_only": False}):
             it, request, indexes = Driven(), ServiceDumpBody(**of_proxies | other), set()
             for name, kind in (("gateway", "mesh-gateway"), ("web", "")):
                 it.register(name, service=NodeService(id=name, service=name, kind=kind))
