@@ -16,7 +16,7 @@ from typing import Any
 from twisted.application.internet import StreamServerEndpointService
 from twisted.application.service import IService, MultiService
 from twisted.internet import reactor
-from twisted.internet.defer import gatherResults
+from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.endpoints import serverFromString
 from twisted.internet.protocol import Factory
 from twisted.logger import capturedLogs, formatEvent, globalLogPublisher
@@ -26,6 +26,7 @@ from zope.interface.verify import verifyObject
 
 from tests import ROOT, slow
 from tests.real.process import own_address
+from tests.transports.wrappers import Serving
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul import make_agent
 from txconsul.client import Client, MeshServerEndpoint, RegisteredServer
@@ -311,6 +312,12 @@ class RunningTests(TestCase):
         await agent.reload()
         meta = json.loads(await self.ask(agent, "GET", "/v1/agent/self"))["Meta"]
         self.assertEqual((meta["a"], meta["b"]), ("2", "dict"))
+
+    def test_reloadDuringStart(self) -> None:
+        """An agent that still waits for its transport refuses a reload."""
+        agent = self.make({"transports": {"lan": "serving"}}, plugins=[Serving(start=Deferred)])
+        agent.startService()
+        self.failureResultOf(agent.reload(), Unavailable)
 
     async def test_freePorts(self) -> None:
         """Agents on one address get free ports, and advertise them."""

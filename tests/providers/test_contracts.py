@@ -11,7 +11,7 @@ from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.providers.jwt_keys import KEY, PUBLIC
-from tests.providers.sample_plugins import LabelledCAFactory, ListFactory, PasswordFactory, returning
+from tests.providers.sample_plugins import LabelledCA, LabelledCAFactory, ListFactory, PasswordFactory, crash, returning
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.reactor import ReactorNetwork
 from txconsul.plugins import AUTH_METHODS, CA_PROVIDERS, METRIC_EXPORTERS
@@ -158,3 +158,52 @@ class ContractTests(SynchronousTestCase):
             case.make_factory, result = lambda factory=factory: factory, TestResult()
             case.run(result)
             self.assertFalse(result.wasSuccessful())
+
+
+class _OnlyForPrimaries(LabelledCAFactory):
+    def validate(self, config: Any, is_primary: bool) -> None:
+        if not is_primary:
+            raise ValueError("only for primaries")
+
+
+class _KeepsFirstKey(LabelledCA):
+    """Signs with its first intermediate certificate, also after a renewal."""
+
+    async def sign(self, request: Any, names: Any) -> str:
+        storage = self._context.storage
+        if storage.get("first") is None:
+            await storage.put("first", storage.get(self._label))
+        return await LabelledCA("first", self._context).sign(request, names)
+
+
+class SecondaryContractTests(SynchronousTestCase):
+    """The contract finds the faults of an authority that show in a secondary datacenter."""
+
+    def complaint(self, factory: LabelledCAFactory, **attributes: object) -> str:
+        """Run the test of secondaries, and return its errors."""
+        attributes |= {"config": {"Label": "a"}, "make_factory": lambda _: factory}
+        result = TestResult()
+        type("Tests", (CAProviderContract, TestCase), attributes)("test_secondaryDatacenter").run(result)
+        return "".join(repr(failure.value) for _, failure in result.errors + result.failures)
+
+    def test_onlyForPrimaries(self) -> None:
+        self.assertEqual(self.complaint(_OnlyForPrimaries()), "")
+
+    def test_refusedSecondaryConfiguration(self) -> None:
+        self.assertIn("only for primaries", self.complaint(_OnlyForPrimaries(), secondary_config={"Label": "b"}))
+
+    def test_signsNoIntermediate(self) -> None:
+        factory = _OnlyForPrimaries()
+        factory.faults = {"sign_intermediate": crash}
+        self.assertIn("KeyError", self.complaint(factory))
+
+    def test_missingMethod(self) -> None:
+        """A provider is refused as a whole, even if the operation does not need that method."""
+        factory = LabelledCAFactory()
+        factory.faults = {"cross_sign": None}
+        self.assertIn("cross_sign", self.complaint(factory))
+
+    def test_keepsFirstKey(self) -> None:
+        factory = LabelledCAFactory()
+        factory.provider = lambda config, context: _KeepsFirstKey(config["Label"], context)
+        self.assertRegex(self.complaint(factory), "InvalidSignature|does not match")

@@ -24,11 +24,13 @@ from txconsul.agent.full_collection import UnhandledErrors
 from txconsul.agent.garbage_collector import freeze
 from txconsul.errors import DiskFailed
 from txconsul.interfaces import IReservingLogStore, ISecureNetwork, ISinglePortNetwork, ITransportProvider
-from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut, plugin_log
+from txconsul.language.endpoint_strings import escape_argument
+from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut, is_built_in, plugin_log
 from txconsul.providers.plugin_proxies import log_proxy, network_proxy, snapshots_proxy, stable_proxy
 from txconsul.storage.backend_marker import MarkingLog
 from txconsul.storage.disk_thread import Inline
 from txconsul.testing import MemoryCluster
+from txconsul.transports.endpoints import EndpointTransport
 from txconsul.transports.framing import FramedNetwork
 
 
@@ -69,6 +71,16 @@ class CallerTests(CallerCase):
             self.failureResultOf(self.caller.start(Own(), name), DiskFailed)
             line = unwrap(getattr(Own, name)).__code__.co_firstlineno + offset
             self.assertIn(f"in {name} at {__file__}:{line}", formatEvent(self.events[-1]))
+
+    def test_placeWithBaseClass(self) -> None:
+        """If a method of txconsul calls the plugin, which calls txconsul wrongly, the log has the plugin's line."""
+        transport = type("Transport", (EndpointTransport,), {"prepare": lambda *_: escape_argument(None)})()
+        self.caller.attempt(transport, "network", {}, Own(clock=self.clock), Own(link="rpc"))
+        self.assertIn(f"in network at {__file__}:", formatEvent(self.events[0]))
+
+    def test_dropInIsNotBuiltIn(self) -> None:
+        """A module in C{twisted.plugins} is no part of Twisted."""
+        self.assertFalse(is_built_in(type("Network", (), {"__module__": "twisted.plugins.own"})()))
 
     def test_errorForClients(self) -> None:
         """Where the secrets are not known, the error has neither the exception's text nor a file."""
@@ -201,6 +213,16 @@ class StoreTests(CallerCase):
         written.errback(OSError())
         self.failureResultOf(finished, DiskFailed)
         self.assertEqual(calls, ["abort"])
+
+    def test_noWriteAfterAbort(self) -> None:
+        """Data that still waits does not reach an aborted sink."""
+        written, parts = Deferred[None](), list[bytes]()
+        sink = self.sink(write=lambda data: parts.append(data) or written, abort=lambda: None)
+        sink.write(b"a")
+        sink.write(b"b")
+        sink.abort()
+        written.callback(None)
+        self.assertEqual(parts, [b"a"])
 
     def test_abortRaises(self) -> None:
         self.sink(abort=crash).abort()

@@ -16,6 +16,7 @@ from tests.counting import at_most_lines
 from txconsul.client import Client
 from txconsul.configuration import ConfigurationError
 from txconsul.testing import Conditions, MemoryCluster, ProcessCluster, Response
+from txconsul.testing.memory_cluster import START_SECONDS
 
 
 class ProgramTests(SynchronousTestCase):
@@ -24,6 +25,36 @@ class ProgramTests(SynchronousTestCase):
     def test_datacentersHaveJoined(self):
         with MemoryCluster(datacenters=("dc1", "dc2"), conditions=Conditions(delay=0.2)) as cluster:
             self.assertEqual([len(server.agent.pools.wan.node.members) for server in cluster.servers], [2, 2])
+
+    def assert_starts_early(self, cluster):
+        self.addCleanup(cluster.stop)
+        limit = cluster.clock.now + START_SECONDS
+        self.assertLess(cluster.start().clock.now, limit)
+
+    def test_startEndsWithJoin(self):
+        self.assert_starts_early(MemoryCluster(datacenters=("dc1", "dc2")))
+
+    def test_noWaitWithoutRetryJoin(self):
+        cluster = MemoryCluster(datacenters=("dc1", "dc2"))
+        for server in cluster.servers:
+            server.configuration["retry_join_wan"] = []
+        self.assert_starts_early(cluster)
+
+    def test_noWaitForServersThatHaveRun(self):
+        cluster = MemoryCluster(datacenters=("dc1", "dc2"))
+        cluster.wire.part(["server1"], ["dc2-server1"])
+        for server in cluster.servers:
+            server.start()
+        self.assert_starts_early(cluster)
+
+    def test_serverDiesDuringStart(self):
+        cluster = MemoryCluster(3)
+        cluster["server3"].configuration["retry_join_wan"] = ["10.0.0.1"]
+        cluster["server3"].configuration["ports"] = {}
+        for server in cluster.servers:
+            server.configuration["bootstrap_expect"] = 2
+        cluster.clock.callLater(0, cluster["server3"].kill)
+        self.assert_starts_early(cluster)
 
     def test_nameWithDatacenter(self):
         cluster = MemoryCluster()

@@ -19,3 +19,10 @@ class OwnTransportTests(SynchronousTestCase):
 
     def test_cutIsRefused(self):
         self.assertIn("transports.wan", str(self.assertRaises(ClusterError, self.cluster.cut, "dc1", "dc2")))
+
+    def test_cutWithTransportOnOtherLink(self):
+        cluster = ProcessCluster(configuration={"transports": {"lan": "tls"}})
+        path = Path(self.mktemp())
+        self.patch(cluster, "_cut_files", lambda *_: [path])
+        cluster.cut("dc1", "dc2")
+        self.assertTrue(cluster.is_cut("dc1", "dc2"))

@@ -6,6 +6,7 @@ from itertools import combinations
 
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.error import ConnectError
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests import long_search, slow
@@ -127,6 +128,32 @@ class VerdictTests(SynchronousTestCase):
         self.assertIn("is not replaced", self.complaint(provider, ["rpc"], "test_forgottenConnections"))
         self.patch(Sharing, "is_careful", True)
         self.assertEqual(self.complaint(provider, ["rpc"], "test_forgottenConnections"), "")
+
+    def test_forgottenPackets(self):
+        """It is not enough that new connections work."""
+
+        class Network(WrappedNetwork):
+            def datagrams(self, description, receiver):
+                receive, end = receiver.datagramReceived, self.clock.seconds() + 1
+                receiver.datagramReceived = lambda *packet: self.clock.seconds() < end and receive(*packet)
+                return self.original.datagrams(description, receiver)
+
+        provider = Wrapping()
+        provider.network = lambda options, below, context: Network(below)
+        self.assertIn("is not replaced", self.complaint(provider, ["lan"], "test_forgottenConnections"))
+
+    def test_noFirewallWithReactor(self):
+        self.patch(TransportContract, "reactor", Clock())
+        self.assertIn("SkipTest", self.complaint(Wrapping(), [], "test_forgottenConnections"))
+
+    def test_callsAtLinkRPC(self):
+        """A transport may change the bytes on wan if it is also set on rpc."""
+        self.assertEqual(self.complaint(Wrapping(Encoded), ["rpc", "wan"], "test_stop"), "")
+
+    @slow
+    def test_onlyLAN(self):
+        """A transport that is not set on wan need not carry calls between datacenters."""
+        self.assertEqual(self.complaint(Wrapping(Encoded), ["lan"], "test_cluster"), "")
 
     def test_service(self):
         """A service runs while it is used."""

@@ -1,6 +1,7 @@
 """Transports that wrap endpoints. The example of docs/extending/transports.md also runs the contract."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 from twisted.application.service import IService, Service
 from twisted.internet.protocol import Factory, Protocol
@@ -44,6 +45,11 @@ class EndpointTransportTests(SimulatedHosts, SynchronousTestCase):
     def test_prepareWithoutResultIsRefused(self):
         self.transport.prepare = lambda *_: None
         self.assertRaises(ValueError, self.network)
+
+    def test_prepareWithOneMethodIsRefused(self):
+        for name in ("wrap_client", "wrap_server"):
+            self.transport.prepare = lambda *_, name=name: SimpleNamespace(**{name: getattr(self.transport, name)})
+            self.assertRaises(ValueError, self.network)
 
     def test_arguments(self):
         self.network(colour="blue").connect("tcp:one:80", Factory.forProtocol(Protocol))

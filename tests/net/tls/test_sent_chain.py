@@ -45,3 +45,9 @@ class SentChainTests(SynchronousTestCase):
     def test_rootNamedLikeIntermediate(self):
         """It is also sent if a trusted root has its name."""
         self.assertIn(INTERMEDIATE[0], sent_authorities(identity(SERVER, authority("Intermediate"), INTERMEDIATE)))
+
+    def test_nameInOtherCase(self):
+        """It is also sent if only another root has the issuer's exact name. OpenSSL ignores the case of names."""
+        other = authority("INTERMEDIATE")
+        server = authority("server", (other[0], INTERMEDIATE[1]))
+        self.assertIn(INTERMEDIATE[0], sent_authorities(identity(server, other, INTERMEDIATE)))

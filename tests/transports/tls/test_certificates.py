@@ -113,6 +113,32 @@ class CertificateTests(HostsTestCase):
         self.clock.advance(1)
         self.assertEqual((agent.packets, agent.count("refused")), ([], 1))
 
+    def test_refusalAtSender(self) -> None:
+        """A sender counts that it has refused the receiver's certificate."""
+        sender = self.host("10.0.0.1")
+        self.send(sender, self.host("10.0.0.2", AcceptsAll(self.tls(STRANGER))))
+        self.assertEqual(sender.count("refused"), 1)
+
+    def test_closedHandshake(self) -> None:
+        """A peer that closes its connection during the handshake does not count as refused."""
+        agent, protocol = self.host("10.0.0.1"), Protocol()
+        self.wire.host("peer", "10.0.0.2").connect(f"tcp:10.0.0.1:{PORT}", factory_for(lambda: protocol))
+        self.clock.advance(0.1)
+        protocol.transport.write(bytes([connection.HANDSHAKE_RECORD]))
+        protocol.transport.loseConnection()
+        self.clock.advance(0.1)
+        self.assertEqual((agent.below.streams, agent.count("refused")), ({}, 0))
+
+    def test_notReady(self) -> None:
+        """An agent accepts no connection until it has its certificate. The sender tries again."""
+        tls = AcceptsAll(self.tls())
+        tls.is_ready = False
+        receiver = self.host("10.0.0.2", tls)
+        self.assertFalse(self.send(self.host("10.0.0.1"), receiver))
+        tls.is_ready = True
+        self.clock.advance(1)
+        self.assertEqual(receiver.data, [b"hello"])
+
     def test_missing(self) -> None:
         """A missing certificate or CA is refused, at the start and by a reload. Calls need C{verify_outgoing}."""
         files = self.files(SERVER)

@@ -94,6 +94,12 @@ class VerificationTests(HostsTestCase):
         ):
             self.assertIn(reason, refusal(tls, "servers", *chain))
 
+    def test_authorityOnlySignsCertificates(self):
+        """A CA does not need the key usage digitalSignature."""
+        middle = authority("Intermediate", CA, ca=True)
+        limited = signed_again(middle[0], CA[1], extension=x509.KeyUsage(*[False] * 5, True, *[False] * 3))
+        self.assertEqual(refusal(self.tls(), "servers", authority("server.dc1.consul", middle)[0], limited), "")
+
     def test_weakSignature(self):
         """The signature's algorithm counts. The library cannot sign with SHA-1, so SHA-256 takes its place."""
         tls = self.tls()
