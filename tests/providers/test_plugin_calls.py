@@ -8,7 +8,7 @@ from inspect import unwrap
 from typing import Any
 from weakref import WeakValueDictionary
 
-from twisted.internet.defer import Deferred, fail, inlineCallbacks, succeed
+from twisted.internet.defer import CancelledError, Deferred, fail, inlineCallbacks, succeed
 from twisted.internet.error import ConnectError, ConnectionRefusedError, DNSLookupError
 from twisted.internet.task import Clock
 from twisted.internet.testing import EventLoggingObserver
@@ -101,6 +101,12 @@ class CallerTests(CallerCase):
         kept = succeed(1)
         for run in (lambda: 1, returning(1), Awaited, lambda: kept, lambda: kept):
             self.assertEqual(self.successResultOf(self.caller.wait(self.clock, 1, Own(run=run), "run")), 1)
+
+    def test_cancelled(self) -> None:
+        """A cancellation is no fault of the plugin."""
+        started = self.caller.start(Own(run=Deferred), "run")
+        started.cancel()
+        self.failureResultOf(started, CancelledError)
 
     def test_cancellerRaises(self) -> None:
         waiting = self.caller.wait(self.clock, 1, Own(run=lambda: Deferred(crash)), "run")

@@ -150,11 +150,6 @@ class VerdictTests(SynchronousTestCase):
         """A transport may change the bytes on wan if it is also set on rpc."""
         self.assertEqual(self.complaint(Wrapping(Encoded), ["rpc", "wan"], "test_stop"), "")
 
-    @slow
-    def test_onlyLAN(self):
-        """A transport that is not set on wan need not carry calls between datacenters."""
-        self.assertEqual(self.complaint(Wrapping(Encoded), ["lan"], "test_cluster"), "")
-
     def test_service(self):
         """A service runs while it is used."""
         provider = Serving()

@@ -233,7 +233,7 @@ class TransportContract(StreamContract):
 
     async def _check_wan_calls(self) -> None:
         """Fail with advice if calls arrive on the default network, and cannot be understood there."""
-        if "wan" not in self.links or self._receiver_of_wan_calls() is not None:
+        if self._receiver_of_wan_calls() is not None:
             return
         client, server, data = Collector(), Collector(), payload(100)
         caller, callee = await self._new_end(0, ("wan", "calls"), "dc1"), await self._new_end(1, None, "dc2")
