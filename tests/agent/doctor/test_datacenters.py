@@ -84,7 +84,8 @@ class SharedNameTests(SynchronousTestCase):
 
     def test_twoGroups(self):
         """Each group is a cluster. Servers without a group's ID or with invalid tags belong to none."""
-        groups, invalid = {"a": "1", "b": "1", "c": "2", "d": ""}, server_member("e", "dc2", port="invalid")
+        groups = {"a": "1", "b": "1", "c": "2", "d": ""}
+        invalid = server_member("e", "dc2", port="invalid", build=f"1.21.4:{GROUP_MARK}3")
         self.assertEqual(self.find(groups, groups, invalid), [("a", "b"), ("c",)])
 
     def test_olderServer(self):

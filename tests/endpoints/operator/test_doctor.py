@@ -318,8 +318,8 @@ class RuleTests(SynchronousTestCase):
             ((replace(rpc, error="tls: bad certificate"),), False),
         ):
             reports = (replace(HEALTHY.reports[0], leader="", closed=closed),)
-            causes = str(self.judged(replace(HEALTHY, reports=reports, silent=silent)))
-            self.assertEqual("the RPC port is blocked" in causes, is_blocked, causes)
+            text = str(diagnose(replace(HEALTHY, reports=reports, silent=silent), "dc1").findings)
+            self.assertEqual("the RPC port is blocked" in text, is_blocked, text)
 
     def test_withoutGossip(self) -> None:
         """Gossip is blamed for a failed server that follows the leader, unless it was dismissed or removed."""
@@ -336,8 +336,8 @@ class RuleTests(SynchronousTestCase):
         lost = LostServer(node="s3", id="s3", address=VOTERS[2], failed_at=pack_time(1))
         reports = tuple([replace(report, lost_servers=(lost,)) for report in HEALTHY.reports[:2]])
         silent = SilentServer(node="s3", address=VOTERS[2], error="EOF")
-        found = self.judged(replace(HEALTHY, reports=reports, silent=(silent,)))
-        self.assertEqual([problem for problem, _ in found], ["server-down"])
+        (found,) = diagnose(replace(HEALTHY, reports=reports, silent=(silent,)), "dc1").findings
+        self.assertEqual((found.problem, found.consequences), ("server-down", ()))
 
 
 class SeparateClustersTests(SynchronousTestCase):
