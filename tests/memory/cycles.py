@@ -9,11 +9,16 @@ from __future__ import annotations
 import gc
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import cache
 from traceback import walk_tb
 from types import CoroutineType, FrameType, FunctionType, GeneratorType, MethodType, TracebackType
 
+from msgspec import Struct
+from msgspec.structs import astuple
+
 from txconsul.agent.lifecycle.agent import Agent
+from txconsul.records.base import Record
 
 #: Both sides of a simulated connection refer to each other, and the tests' own clients are no part of an agent.
 _IGNORED = ("tests.", "txconsul.net.memory")
@@ -26,10 +31,31 @@ Graph = dict[int, list[int]]
 def garbage_cycles() -> Counter[str]:
     """Count the cycles that nothing else refers to, by their descriptions. Frozen objects are not searched."""
     objects = gc.get_objects()
+    objects += _untracked_structs(objects)
     graph = _unreachable(objects)
     cycles = ([objects[place] for place in places] for places in _components(graph))
     texts = (_describe(cycle) for cycle in cycles if not any(map(_is_ignored, cycle)))
     return Counter(text for text in texts if not any(name in text for name in _OF_LIBRARIES))
+
+
+def _referents(one: object) -> Sequence[object]:
+    return astuple(one) if _is_untracked(type(one)) else gc.get_referents(one)
+
+
+@cache
+def _is_untracked(kind: type) -> bool:
+    """Return whether this is a struct whose cycles the collector can never free. Records cannot be in one."""
+    return issubclass(kind, Struct) and not kind.__struct_config__.gc and not issubclass(kind, Record)
+
+
+def _untracked_structs(objects: list[object]) -> list[object]:
+    """Return the untracked structs that these objects refer to, also through other such structs."""
+    found: dict[int, object] = {}
+    referred = gc.get_referents(*objects)
+    while new := {id(one): one for one in referred if _is_untracked(type(one)) and id(one) not in found}:
+        found |= new
+        referred = [value for one in new.values() for value in astuple(one)]
+    return [*found.values()]
 
 
 def _unreachable(objects: list[object]) -> Graph:
@@ -38,8 +64,7 @@ def _unreachable(objects: list[object]) -> Graph:
     counts = [*map(sys.getrefcount, objects)]
     places = {key: place for place, key in enumerate(map(id, objects))}
     graph = {
-        place: [places[key] for key in map(id, gc.get_referents(one)) if key in places]
-        for place, one in enumerate(objects)
+        place: [places[key] for key in map(id, _referents(one)) if key in places] for place, one in enumerate(objects)
     }
     for targets in graph.values():
         for target in targets:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from copy import copy
 from functools import partial
 from typing import BinaryIO, Protocol
 
@@ -71,6 +72,7 @@ class Spool:
 
     def abandon(self) -> None:
         """Delete the file: the rest of the body will not arrive."""
+        self._refusal = None  # its traceback refers to the request
         self.file.close()
 
 
@@ -106,8 +108,8 @@ class Bodies:
         if path == _TXN:
             return self._settings.txn_max_req_len, None
         if path == _SNAPSHOT:
-            spool = Spool(self._new_file(), partial(self._authorize, request)) if request.method == b"PUT" else None
-            return ARCHIVE_BYTES_MAX, spool
+            authorize = partial(self._authorize, copy(request))  # the request itself will refer to the spool
+            return ARCHIVE_BYTES_MAX, Spool(self._new_file(), authorize) if request.method == b"PUT" else None
         return min(self._settings.body_bytes_max or BODY_BYTES_MAX, BODY_BYTES_MAX), None
 
     def refusal_response(self, request: Request, reason: Exception) -> HTTPResponse:

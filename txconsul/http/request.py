@@ -45,7 +45,7 @@ class Head(Struct, gc=False):
 
 class Request(Struct, gc=False):
     """
-    One request.
+    One request. The garbage collector does not track it, so a cycle through its sink would never be freed.
 
     @ivar method: as received, C{b"GET"}; it may be unknown.
     @ivar target: path and query as received, still escaped, from the first slash (after the host in an absolute URL),
