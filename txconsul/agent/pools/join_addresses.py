@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.pools.dns_over_tcp import Nameserver, resolve_over_tcp
-from txconsul.errors import TxconsulError, Unavailable, drop_frames, several
+from txconsul.errors import TxconsulError, Unavailable, drop_frames, error_text, several
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.gossip.pool import REJOIN_OVERLAP_SECONDS
 from txconsul.interfaces import INetwork
@@ -98,7 +98,7 @@ async def join_all(
         try:
             await join(host, port)
         except Exception as error:  # for any error, the other addresses are still tried
-            problems.append(f"Failed to join {join_address(host, port)}: {error}")
+            problems.append(f"Failed to join {join_address(host, port)}: {error_text(error)}")
             _log.info("{problem}", problem=problems[-1])
         else:
             joined += 1
