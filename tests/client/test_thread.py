@@ -54,3 +54,16 @@ class ThreadTests(SynchronousTestCase):
         for names, right in (({"CLOCK_MONOTONIC": 1, "CLOCK_BOOTTIME": 7}, 7), ({"CLOCK_MONOTONIC": 6}, 6)):
             self.patch(clock, "time", SimpleNamespace(**names, clock_gettime=float, monotonic=lambda: 0.0))
             self.assertEqual((ThreadRuntime().seconds(), _LoopReactor.seconds()), (right, right))
+
+
+class FairnessTests(SynchronousTestCase):
+    def test_timerBetweenCalls(self):
+        """A timer that is due does not wait until no more calls are submitted."""
+        runtime, events = ThreadRuntime(), Queue()
+
+        def first():
+            runtime.call_later(0, lambda: events.put("timer"))
+            runtime.submit(lambda: events.put("next call"))
+
+        runtime.submit(first)
+        self.assertEqual([events.get(timeout=DEADLINE_SECONDS) for _ in range(2)], ["timer", "next call"])

@@ -117,7 +117,7 @@ class ThreadRuntime(Runtime):
         self._adopt_thread()
         self._selector.register(reading_end, selectors.EVENT_READ, lambda: reading_end.recv(4096))
         while self.process == os.getpid():  # with gevent, this is a greenlet, which goes on in the child of a fork
-            while self._submitted:
+            for _ in range(len(self._submitted)):  # later calls must not keep timers and sockets waiting
                 self._call(self._submitted.popleft())
             wait = self._run_timers()
             if not self._sockets and not self._timers:
@@ -128,7 +128,7 @@ class ThreadRuntime(Runtime):
                         reading_end.close()
                         writing_end.close()
                         return
-            for key, _ in self._selector.select(wait):
+            for key, _ in self._selector.select(0 if self._submitted else wait):
                 self._call(key.data)
 
     def _adopt_thread(self) -> None:
