@@ -84,6 +84,10 @@ core.add_note = lambda error, note: setattr(error, "args", (f"{error}\n{note}",)
 # tests. Python does that itself when trial then changes the filters.
 _synctest._setWarningRegistryToNone = lambda modules: None
 
+# A worker of trial sends each log line to its manager, and reads each acknowledgment byte by byte only to discard it.
+if _commands := sys.modules.get("twisted.trial._dist.managercommands"):
+    _commands.TestWrite.requiresAnswer = False
+
 # With Python's thresholds, collections take a sixth of the CPU time of tests with clusters.
 gc.set_threshold(50_000, 5, 10)
 
