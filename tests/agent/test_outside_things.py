@@ -195,6 +195,7 @@ _REACHES_OUTSIDE = re.compile(
 
 
 class CompletenessTests(SynchronousTestCase):
+    @slow
     def test_everyModule(self):
         """A module that uses a thread, a program, a plugin or an HTTP client for outside work has a row."""
         found = {

@@ -334,6 +334,7 @@ class PermissionTests(MeshTestCase):
             self.assert_refused(call)
             self.assertEqual(envoy.received, [])
 
+    @slow
     def test_lostLater(self) -> None:
         """The stream ends when its token loses the permission. An upstream that it may not read costs only itself."""
         self.permit("".join(f'service "{name}" {{ policy = "write" }}\n' for name in self.names.values()))
@@ -360,6 +361,7 @@ class PermissionTests(MeshTestCase):
         self.cluster.advance(3)
         self.assertIn("envoy.filters.network.ext_authz", str(envoy.has[LISTENER]))
 
+    @slow
     def test_linkedServiceLost(self) -> None:
         """A terminating gateway stops serving a service when its token loses the permission for it."""
         self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": "db"}])

@@ -143,6 +143,7 @@ class AuthorityTests(ClusterCase):
             self.assert_signs(self.roots()[0], agent=secondary)
             self.assertEqual(self.stored_keys(secondary), [stored])
 
+    @slow
     def test_missingAtNewLeader(self) -> None:
         """The leader serves, says what is wrong, and keeps the root until an operator forces another one."""
         self.start(3, [self.factory], {})

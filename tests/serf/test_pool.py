@@ -109,6 +109,7 @@ class MemberTests(SerfCase):
         pool.run(40.0)
         self.assertEqual(self.events(pool, "n0", "n1"), [EventKind.JOIN, EventKind.FAILED, EventKind.JOIN])
 
+    @slow
     def test_serverLeavesAmongDead(self) -> None:
         """A server hears that another one leaves, even if all gossip goes to members that have just died."""
         for seed in range(5):

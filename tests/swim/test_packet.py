@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import vectors
+from tests import slow, vectors
 from tests.swim.recorded import fields, innermost, messages_of
 from txconsul.codec import gomsgpack
 from txconsul.swim import packet as packets
@@ -206,6 +206,7 @@ class HostileTests(SynchronousTestCase):
         opened = wrapping().open(compound([data]))
         self.assertEqual((opened.messages, len(opened.damage)), ([], 1))
 
+    @slow
     def test_bomb(self) -> None:
         """A packet that decompresses to much more than a packet is refused, in one layer or in several."""
         once = with_compression(bytes(packets.UNPACKED_BYTES_MAX + 1))

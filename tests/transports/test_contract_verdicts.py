@@ -171,6 +171,7 @@ class VerdictTests(SynchronousTestCase):
         provider.network = lambda options, below, context: Network(below)
         self.assertEqual(self.complaint(provider, ["lan"], "test_stop"), "")
 
+    @slow
     def test_namesBothWays(self):
         for test in ("test_streams", "test_cluster"):
             self.assertRegex(self.complaint(Wrapping(Encoded), ["wan"], test), "ISinglePortNetwork, or .* link rpc")

@@ -240,6 +240,7 @@ class FederationTests(SinglePortCase):
         self.cluster.until(lambda: second.leads)
         self.wait_for_writes()
 
+    @slow
     def test_openInvitation(self):
         """An invitation that names the former port still works."""
         self.redeem_after_change(8302)

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from tests.xds.example_entries import BASE, EXAMPLES, EXCEPTIONS, SERVICES, VALUES, Entry
 from tests.xds.record_fields import Field, fields_of, object_at, places
@@ -79,6 +80,7 @@ def is_named(name: str, lines: Iterable[str]) -> bool:
     return any(re.search(rf"\b{name}\b", line.replace("_", ""), re.IGNORECASE) for line in lines)
 
 
+@slow
 class EntryFieldTests(MeshTestCase):
     """One test for each kind of entry."""
 

@@ -13,6 +13,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.cli.invoking import FakeAgent, answer, invoke
@@ -75,6 +76,7 @@ def marked(example: Entry, field: Field) -> Iterator[list[Entry]]:
         yield copies
 
 
+@slow
 class MarkerTests(MeshTestCase):
     """Requests without a token have the permissions of L{RULES}."""
 

@@ -186,6 +186,7 @@ class StartTests(DatacenterTestCase):
         self.assert_registers()
         self.assertEqual(len(self.node_tokens()), 1)
 
+    @slow
     def test_followerWithoutVerifyOutgoing(self) -> None:
         """A follower forwards with TLS even if its other calls have none."""
         self.create(3, tls={"internal_rpc": self.files(SERVER)})

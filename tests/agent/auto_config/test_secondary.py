@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
 from tests.agent.certificates.issued import BEHIND
 from tests.transports.mesh_gateway.datacenters import FederationTestCase, datacenter_of
@@ -10,6 +11,7 @@ from txconsul.testing.memory_agent import BEGAN_UTC
 
 
 class SecondaryTests(FederationTestCase):
+    @slow
     def test_configured(self) -> None:
         """The client gets a local token, and a certificate that is renewed when the primary has a new root."""
         self.prepare(servers=1, clients=1)

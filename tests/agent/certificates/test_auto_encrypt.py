@@ -104,6 +104,7 @@ class AutoEncryptTests(Files):
         certificate = transport.getHandle().get_peer_certificate()
         self.assertEqual(str(certificate.get_serial_number()), self.shown())
 
+    @slow
     def test_anyServer(self) -> None:
         """Any server issues a certificate and accepts it, also after the leader that signed it has failed."""
         self.cluster = cluster = MemoryCluster(3, 1)

@@ -216,6 +216,7 @@ class ClusterTests(Files):
             agent.configuration["tls"] = {"defaults": {**self.files(who), **VERIFIED}}
         return cluster
 
+    @slow
     def test_cluster(self) -> None:
         """Three servers replicate, and a client agent writes through them; all data is encrypted."""
         cluster = self.cluster(servers=3, clients=1).start()

@@ -153,6 +153,7 @@ class OwnCertificateTests(_Restarts):
         self.cluster.advance(5)
         self.assertEqual(self.client.ask("GET", "/v1/kv/a").status, 500)
 
+    @slow
     def test_refused(self):
         """The servers were set up anew, and refuse the certificate."""
         self.start()
@@ -168,6 +169,7 @@ class OwnCertificateTests(_Restarts):
         self.reboot()
         self.assert_replaced(3)
 
+    @slow
     def test_storedAuthority(self):
         """Without C{ca_file}, the stored CA does not keep the client from servers with another one."""
         self.client.configuration["tls"] = {}
@@ -348,6 +350,7 @@ class TokenTests(_WithService):
             self.cluster.advance(1.5)
             self.assert_waits(0)
 
+    @slow
     def test_noLeader(self):
         """Servers without a leader do not refuse a token. When they have one, a revocation applies."""
         self.start(3)

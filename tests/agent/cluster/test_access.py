@@ -7,6 +7,7 @@ from typing import Any
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, ask
 from txconsul.testing import MemoryAgent, MemoryCluster
 
@@ -112,6 +113,7 @@ class AccessTests(SynchronousTestCase):
         """The second datacenter has no tokens, and resolves them through the first one."""
         self.check_everywhere()
 
+    @slow
     def test_tokensReplicated(self) -> None:
         """The second datacenter replicates the tokens."""
         self.check_everywhere(enable_token_replication=True)

@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling
 from tests.xds.envoy import Envoy
 from tests.xds.snapshots import found
@@ -36,6 +37,7 @@ class APIGatewayTests(SynchronousTestCase):
         self.cluster.client.connect(f"tcp:{self.cluster[agent].address}:8502", factory)
         return calling.envoy
 
+    @slow
     def test_newLeader(self) -> None:
         """Gateways at a follower and at a client agent get their routes, also those that a new leader binds."""
         cluster = self.cluster = MemoryCluster(3, 1, configuration={**PORTS, "acl": ACL}).start()

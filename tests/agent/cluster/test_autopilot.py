@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.raft.autopilot_zones import ZONE_SECONDS
 from txconsul.testing import MemoryCluster
@@ -69,6 +70,7 @@ class UnknownZoneTests(SynchronousTestCase):
         self.fourth.start()
         self.cluster.until(lambda: self.state() == ("non-voter", ""))
 
+    @slow
     def test_waits(self) -> None:
         """It gets no vote for a minute. Then it counts as a server without a zone."""
         self.start_without_metadata()
@@ -84,6 +86,7 @@ class UnknownZoneTests(SynchronousTestCase):
         self.cluster.advance(25)
         self.assertEqual(self.state(), ("voter", ""))
 
+    @slow
     def test_returns(self) -> None:
         """After its removal from the group and the catalog, it registers its zone again soon, and stands by."""
         self.fourth.start()

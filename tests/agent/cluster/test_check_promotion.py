@@ -81,6 +81,7 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertRegex(findings["failed-voters"], f"^blocker: .*not running: .*{leader.name}")
         self.assertIn("no-leader", findings)
 
+    @slow
     def test_unreplicatedTokens(self):
         """Tokens are counted while the primary responds. Later, their loss is reported without a token."""
         self.federate(acl=acl())

@@ -250,6 +250,7 @@ class CertificateTests(ProblemsTestCase):
         for one in found:
             self.assertRegex(one["Consequences"][0]["Cause"], r"client1 expires in \d hours")
 
+    @slow
     def test_refusedGossip(self):
         """If gossip uses TLS too, the agent fails. Its certificate is named as the cause."""
         self.start_with(CLIENT, transports={"lan": "tls"})
@@ -312,6 +313,7 @@ class GossipKeyTests(ProblemsTestCase):
         self.server.kill()
         self.assertFinds("no-servers", "", self.client, RECOVERY)
 
+    @slow
     def test_wrongAtServer(self):
         """The key is named as the cause also at the leader, which may be elected again."""
         self.make(3, encrypt=KEY)

@@ -40,6 +40,7 @@ class ClientTests(SynchronousTestCase):
         self.cluster.advance(1.0)
         self.assertEqual(self.successResultOf(waiting).text, "two")
 
+    @slow
     def test_registered(self) -> None:
         """The client's node and services are in the catalog, with a check that follows gossip."""
         self.assertEqual(self.client.ask("PUT", "/v1/agent/service/register", SERVICE).status, 200)

@@ -140,6 +140,7 @@ class CopyTests(OperatedTestCase):
             for seconds in (0, 3, 10):
                 self.assertEqual(self.findings(cluster["server1"], seconds), [])
 
+    @slow
     def test_otherName(self):
         """A copy that has the host's name is found by its node ID. An agent that was renamed is none."""
         cluster = self.start_open(1, 2)

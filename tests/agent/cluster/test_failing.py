@@ -246,6 +246,7 @@ class FailingTests(SynchronousTestCase):
         self.assertTrue(service["AtLeast"])
         self.assertApproximates(seconds(service), start, 5)
 
+    @slow
     def test_blocks(self) -> None:
         """A blocking query returns when a check fails."""
         self.register("a", "web")

@@ -73,6 +73,7 @@ class FloodTests(LoggingTestCase):
         follower = next(server for server in cluster.servers if not server.leads)
         self.check_floods([cluster.leader(), follower, cluster["client1"]])
 
+    @slow
     def test_secondary(self):
         """A secondary datacenter without tokens learns which ones are valid."""
         cluster = self.start(1, 0, ("dc1", "dc2"), primary_datacenter="dc1", acl=acl(), limits=LIMITS)

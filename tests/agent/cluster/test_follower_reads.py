@@ -119,6 +119,7 @@ class ReadTests(ReadTestCase):
         self.assertEqual(self.cluster.result(second).text, "2")
         self.assertEqual(self.successResultOf(first).status, 200)
 
+    @slow
     def test_consistent(self) -> None:
         """A default read uses the leader's lease. A consistent one needs the other voters."""
         leader = self.leader
@@ -189,6 +190,7 @@ class BlockingTests(ReadTestCase):
         self.assertEqual(self.cluster.result(self.watch("&wait=3s"), 3.3).headers["x-consul-lastcontact"], "0")
         self.assertEqual(calls(self.leader, "KVS.Get"), 0)
 
+    @slow
     def test_newLeader(self) -> None:
         """They stay there during an election."""
         waiting = self.watch()
@@ -243,6 +245,7 @@ class BlockingTests(ReadTestCase):
         self.cluster.result(self.replica.stop(), 10.0)
         self.assertEqual(self.cluster.result(waiting, 1.0).text, "1")
 
+    @slow
     def test_cutOff(self) -> None:
         """Without a leader they fail, instead of waiting for changes that cannot arrive."""
         waiting = self.watch()

@@ -93,6 +93,7 @@ class SeparateClustersTests(FormingTestCase):
             self.cluster.advance(60)
             self.assertSeparate()
 
+    @slow
     def test_largerCluster(self):
         """A server that has elected itself does not take over a cluster, and is not added to it."""
         expecting = {"bootstrap_expect": 3, "retry_join": ["server1", "server2"]}

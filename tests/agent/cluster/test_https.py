@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.certificates.server_certificate import CHECK_SECONDS, RENEW_SECONDS
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.tls.certificates import Identity, certificates
@@ -29,6 +30,7 @@ class ServerCertificateTests(SynchronousTestCase):
         transport.abortConnection()
         return number
 
+    @slow
     def test_served(self) -> None:
         """Leader and follower serve HTTPS. They renew the certificate when it is old, and when the root changes."""
         cluster = MemoryCluster(2, configuration={"ports": {"https": 8501}}).start()

@@ -82,6 +82,7 @@ class WriteTests(GRPCTestCase):
         self.assertTrue(secondary.leads)
         self.assertEqual(self.ask("server1", "GET", EXPORTS).status, 404)
 
+    @slow
     def test_policies(self) -> None:
         """New rules with an ignored restriction are refused. Stored ones stay, are replicated, and are logged once."""
         self.start(1, 1, ("dc1", "dc2"))

@@ -7,6 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 EVENTS = "/v1/txconsul/kv/events"
@@ -73,6 +74,7 @@ class EventsTests(SynchronousTestCase):
         self.cluster.advance(10)
         self.settled(server, written)
 
+    @slow
     def test_restart(self) -> None:
         """The history survives a restart, and what happened meanwhile is added."""
         first = self.put("a", "b")
@@ -98,6 +100,7 @@ class EventsTests(SynchronousTestCase):
             self.settled(agent, later)
             self.assertEqual(agent.ask("GET", f"{EVENTS}?from={written[0][0]}").status, 410)
 
+    @slow
     def test_newServer(self) -> None:
         """A server whose state came from another one has events from then on."""
         written = self.put("a", "b")

@@ -39,6 +39,7 @@ class LeavingTests(ClusterTestCase):
         """The statuses of all members."""
         return [one["Status"] for one in agent.ask("GET", f"/v1/agent/members{query}").json()]
 
+    @slow
     def test_leader(self) -> None:
         """A leader transfers the leadership before it leaves. The other two servers accept writes."""
         leader = self.leader()

@@ -205,6 +205,7 @@ class OlderAgentTests(LimitsTestCase):
         copy = self.ask("GET", "config/service-defaults/db?dc=dc2").json()
         self.assertEqual(copy["RateLimits"]["InstanceLevel"]["RequestsPerSecond"], 5)
 
+    @slow
     def test_doctor(self) -> None:
         """An older client agent is named only while one of its proxies is affected; an older server in any case."""
         self.start(acl={**ACL, "tokens": {**ACL["tokens"], "default": SECRET}})

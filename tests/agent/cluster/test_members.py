@@ -28,6 +28,7 @@ class MembersTests(SynchronousTestCase):
         """The decoded response of the client agent."""
         return self.client.ask("GET", path, b"", headers).json()
 
+    @slow
     def test_pools(self) -> None:
         """The LAN pool is that of the agent itself. The WAN pool, which it is not in, has the servers."""
         fields = ("Name", "Addr", "Port", "Status", "Tags")
@@ -46,6 +47,7 @@ class MembersTests(SynchronousTestCase):
         self.assertEqual(([one["Name"] for one in found["Members"]], found["Filtered"]), ([self.client.name], True))
         self.assertFalse(self.get("/v1/txconsul/members?wan", {})["Members"])
 
+    @slow
     def test_otherDatacenter(self) -> None:
         """The request goes to the datacenter that it names."""
         response = self.client.ask("GET", "/v1/txconsul/members?dc=dc9", b"", MANAGER)

@@ -121,6 +121,7 @@ class NewerEntryTests(MeshTestCase):
         self.cluster.advance(1)
         return self.ask("GET", f"config/{kind}/{kind}{query}").json()
 
+    @slow
     def test_stored(self):
         """A value is stored and replicated as it was written. An invalid one is refused."""
         self.start(("dc1", "dc2"), **FEDERATED)
@@ -210,6 +211,7 @@ class NewerEntryTests(MeshTestCase):
 class GatewayNameTests(InvitedTestCase):
     """C{NAME.api-gateway.consul} in a secured cluster."""
 
+    @slow
     def test_followsRoutes(self):
         """At each server and through a client agent, the name has the gateways with a route to the service."""
         cluster = self.create(3, 1)

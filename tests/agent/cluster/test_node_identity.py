@@ -211,6 +211,7 @@ class CaseTests(IdentityTestCase):
         self.assertKeepsSession(session)
         self.assertEqual(self.ask("GET", "/v1/health/service/web"), before)
 
+    @slow
     def test_serviceAndCheck(self) -> None:
         """A deregistration leaves the service and check whose IDs differ in case, whichever was registered last."""
         for ids in (("DB", "db"), ("db", "DB")):

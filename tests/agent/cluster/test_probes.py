@@ -22,6 +22,7 @@ def causes(diagnosis):
 
 
 class DiagnosisTests(ProbeTestCase):
+    @slow
     def test_healthy(self):
         """All probes succeed. Viewers at all agents share one barrier, which changes no table and wakes no query."""
         cluster = self.start(clients=1, configuration={"acl": ACL, "disable_coordinates": True})

@@ -265,6 +265,7 @@ def vault(intermediate, root=None):
 
 
 class VaultTests(PromotionTestCase):
+    @slow
     def test_ownRoot(self):
         """A planned move. The settings of the secondary have no root at first."""
         self.begin(connect={"dc1": vault("dc1", "root1"), "dc2": vault("dc2")})
@@ -294,6 +295,7 @@ class VaultTests(PromotionTestCase):
         self.trust.check(fresh=True)
         self.assertNotIn(self.old, self.trust.active_roots())
 
+    @slow
     def test_sharedRoot(self):
         """The root stays, and the new primary signs intermediate certificates under it."""
         self.begin({"dc1": 1, "dc2": 1, "dc3": 1}, connect={"dc1": vault("dc1", "root"), "dc2": vault("dc2", "root")})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests import slow
 from tests.agent.cluster.federated import NOTICE_SECONDS, FederationTestCase
 from tests.agent.cluster.secured import ROOT
 
@@ -9,6 +10,7 @@ from tests.agent.cluster.secured import ROOT
 class SilentTargetTests(FederationTestCase):
     """The service is everywhere but in dc2, which has the queries."""
 
+    @slow
     def test_twoSilent(self):
         """The first queries are answered within two seconds, and later ones at once; the first choice returns."""
         cluster = self.build(1, datacenters=("dc1", "dc2", "dc3", "dc4"), enable_token_replication=True)

@@ -92,6 +92,7 @@ class MembershipTests(ReplicaTestCase):
             self.cluster.advance(AUTOPILOT_SECONDS)
             self.assertIs(self.has_vote(server), not is_replica)
 
+    @slow
     def test_minQuorum(self) -> None:
         """It keeps its vote while C{min_quorum} needs it, and the doctor says so."""
         self.leader.ask("PUT", "/v1/operator/autopilot/configuration", {"MinQuorum": 3, "MaxTrailingLogs": 250})
@@ -103,6 +104,7 @@ class MembershipTests(ReplicaTestCase):
         self.assertIs(self.has_vote(server), True)
         self.assertIn(server.name, self.findings()["voting-replica"])
 
+    @slow
     def test_leadingReplica(self) -> None:
         """If it is elected before it has lost its vote, it transfers the leadership."""
         server = self.follower
@@ -250,6 +252,7 @@ class ClientTests(ReplicaTestCase):
         """How often each server's method was called."""
         return [server.agent.server.door.asked[method] for server in servers if server.agent is not None]
 
+    @slow
     def test_spread(self) -> None:
         """All replicas get reads and no writes, and the leader gets no reads."""
         replicas = [self.add_replica(), self.add_replica()]
@@ -260,6 +263,7 @@ class ClientTests(ReplicaTestCase):
         self.assertNotIn(0, self.calls("KVS.Get", replicas))
         self.assertEqual(self.calls("KVS.Get", [self.leader]) + self.calls("KVS.Apply", replicas), [0, 0, 0])
 
+    @slow
     def test_killed(self) -> None:
         """A blocking query continues at a voter when the replica dies. Reads return to it after its restart."""
         replica, (client,) = self.add_replica(), self.add_clients(1)

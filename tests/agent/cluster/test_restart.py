@@ -159,6 +159,7 @@ class FirstResultTests(RestartCase):
         self.web["port"] = 81
         self.assertEqual(self.statuses_after_restart(1, 3), [CRITICAL, PASSING])
 
+    @slow
     def test_initial_status(self):
         """A new check with an initial status is not run early. A restart does not make a failing one pass."""
         self.status = CRITICAL

@@ -38,6 +38,7 @@ class NewSecondaryTests(FederationTestCase):
         for agent in reversed(self.agents_of("dc2")):
             self.write(agent, "PUT", "agent/token/replication", {"Token": ROOT})
 
+    @slow
     def test_asksPrimary(self):
         """Global tokens work at all agents, others do not. After the first replication, the caches no longer count."""
         kept, revoked = self.token(), self.token()

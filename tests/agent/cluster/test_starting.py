@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.task import deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.pools.pools import Pools
 from txconsul.api.route_table import ROUTES
 from txconsul.consensus.startup import Startup
@@ -108,6 +109,7 @@ class LoadingTests(SynchronousTestCase):
 class PreVoteTests(SynchronousTestCase):
     """A server that has lost the others."""
 
+    @slow
     def test_term(self) -> None:
         """It begins elections that it cannot win only if C{raft_prevote_disabled} is set."""
         for is_disabled in (False, True):

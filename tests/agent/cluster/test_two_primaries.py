@@ -60,6 +60,7 @@ class PrimaryTests(LoggingTestCase):
         self.assertEqual(*[(one["TrustDomain"], one["ActiveRootID"]) for one in roots])
         self.assertEqual(ask(self.cluster["dc2-server1"], "GET", "agent/connect/ca/leaf/web").status, 200)
 
+    @slow
     def test_lostPrimary(self):
         """A lost primary is no second one, even before gossip marks it as failed. It is one again if it returns."""
         self.federate({"dc1": "dc1", "dc2": "dc2"}, acl=acl())

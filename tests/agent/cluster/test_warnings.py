@@ -1,5 +1,6 @@
 """What an agent warns of is in its log, and in the doctor of every agent."""
 
+from tests import slow
 from tests.agent.cluster.problems import ACL, ProblemsTestCase
 
 
@@ -20,6 +21,7 @@ class ACLsOffTests(ProblemsTestCase):
         self.restart(self.client, ACL)
         self.assertHealthyAfter(5)
 
+    @slow
     def test_server(self):
         """A server without ACLs is named by the other agents."""
         self.make(3, acl=ACL)

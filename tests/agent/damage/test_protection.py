@@ -272,6 +272,7 @@ class SecuredTests(DeploymentTestCase):
             self.restart(agent)
             self.assertEqual(agent.warnings, ("foreign-invitation",))
 
+    @slow
     def test_invitationOfNewRoot(self):
         """An agent that was off during a rotation stops warning of a new invitation when it learns the root."""
         self.cluster["server1"].start()

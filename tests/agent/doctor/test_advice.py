@@ -292,6 +292,7 @@ class AdviceTests(CommonAdvice, FaultTestCase):
         self.cluster.wire.block("client1", "client2", "UDP", 8301)
         self.until_found(self.client, "blocked-udp")
 
+    @slow
     def test_foundByNewServer(self):
         """A join does not count as failing after a new server has found the agent, also if it has never worked."""
         self.start(1, 2)

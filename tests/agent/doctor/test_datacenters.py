@@ -8,6 +8,7 @@ from twisted.internet.defer import fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase
 from tests.agent.doctor.faults import UNKNOWN, FaultTestCase
 from tests.agent.server_members import pool_of, server_member
@@ -27,6 +28,7 @@ class LinkTests(FaultTestCase):
         self.links = self.do(self.client, "GET", f"txconsul/datacenters{query}")["Datacenters"]
         return [(link["Name"], link["State"], link["Replication"]["State"]) for link in self.links]
 
+    @slow
     def test_links(self):
         """A secondary replicates, loses its token, and fails. A client agent is asked."""
         self.start(1, 1, ("dc1", "dc2"))

@@ -61,6 +61,7 @@ class TakeoverTests(ExternalTestCase):
             self.assertShared("client1", "client2")
         self.assertEqual(set(self.checks().values()), {"passing"})
 
+    @slow
     def test_leader(self):
         """The leader has a share itself, and its machine is lost."""
         names = ["server1", "server2", "server3", "client1"]
@@ -72,6 +73,7 @@ class TakeoverTests(ExternalTestCase):
         self.assertShared(*set(names) - {leader.name})
         self.assertEqual(self.not_run(), {})
 
+    @slow
     def test_networks(self):
         """A check goes to the agent that may reach its address, also when the address of a name changes."""
         self.launch({"client1": {"allowed_cidrs": ["10.20.0.0/16"]}, "client2": {"allowed_cidrs": ["10.30.0.0/16"]}})
@@ -90,6 +92,7 @@ class TakeoverTests(ExternalTestCase):
         self.assertIn("10.30.0.5 is not in external_checks.allowed_cidrs", self.checks("Output")["c0"])
         self.assertIn("refuses it", self.findings()["checks-not-run"])
 
+    @slow
     def test_permissions(self):
         """An agent gets only checks that its token may write, and the doctor names one that may write none."""
         self.launch({}, acl=acl())

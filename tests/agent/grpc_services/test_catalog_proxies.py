@@ -89,6 +89,7 @@ class ConfigurationTests(GRPCTestCase):
         self.cluster.advance(1)
         self.assertEqual(stream.envoy.received, [LISTENER])
 
+    @slow
     def test_permissions(self) -> None:
         """The token must write the proxy's service, for as long as the stream lasts."""
         self.start(clients=0)
@@ -290,6 +291,7 @@ class SpreadingTests(GRPCTestCase):
         self.patch(self.follower.agent.server.consensus, "last_contact", lambda: CONTACT_SECONDS_MAX + 1)
         self.assertEqual(self.outcomes(self.connect(self.leader, self.ids[:7])), {"served": 7})
 
+    @slow
     def test_drained(self) -> None:
         """When servers join, the streams above the new share end, one each second."""
         self.begin(1)
@@ -306,6 +308,7 @@ class SpreadingTests(GRPCTestCase):
         self.assertEqual(self.outcomes(streams), {"served": 5, StatusCode.RESOURCE_EXHAUSTED: 11})
         self.assertEqual(self.metric(server, "streamDrained"), 11)
 
+    @slow
     def test_disabled(self) -> None:
         """Without load balancing there is no limit."""
         self.begin(performance={"enable_xds_load_balancing": False})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests import slow
 from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import GRPCTestCase
 from tests.agent.grpc_services.messages import registration
@@ -14,6 +15,7 @@ from txconsul.xds.envoy_protobuf import ENDPOINT
 class GatewayHealthTests(GRPCTestCase):
     """The table in C{docs/mesh/datacenters.md}."""
 
+    @slow
     def test_tokens(self) -> None:
         """C{web} reaches C{db} in C{dc2}, whose only instance fails."""
         self.start(1, 0, datacenters=("dc1", "dc2"))

@@ -66,6 +66,7 @@ class CorrectedAddressTests(DatacenterTestCase):
     def test_cloud(self):
         self.correct_retry_join("provider=tagged tag={}")
 
+    @slow
     def test_autoEncrypt(self):
         tls = {"internal_rpc": {**self.files(), "verify_outgoing": True}}
         self.correct_retry_join("{}", tls=tls, auto_encrypt={"tls": True})

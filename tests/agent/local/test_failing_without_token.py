@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 from twisted.internet.defer import fail
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.errors import UnknownMethod
@@ -80,6 +81,7 @@ class FailingWithoutTokenTests(LoggingTestCase):
             self.assertEqual((check["Status"], check["Output"]), (status, verb))
         self.assertEqual(self.lines(REMOVED), [])
 
+    @slow
     def test_olderServers(self):
         """It stays while it passes, and leaves when it fails. It comes back with a new token."""
         self.use_older_servers()

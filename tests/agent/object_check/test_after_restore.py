@@ -6,6 +6,7 @@ from pathlib import Path
 
 from twisted.logger import formatEvent, globalLogPublisher
 
+from tests import slow
 from tests.agent.doctor.faults import ROOT, FaultTestCase
 from tests.agent.object_check.states import ID, State
 from tests.cli.invoking import FakeAgent, answer, invoke
@@ -20,6 +21,7 @@ class RestoreTests(FaultTestCase):
         findings = self.do(self.client, "GET", "txconsul/diagnosis", token=token)["Findings"] or []
         return next((one["Cause"] for one in findings if one["Problem"] == "broken-objects"), None)
 
+    @slow
     def test_untilRepaired(self):
         """The finding lasts through a change of the leader, and ends with the last repair."""
         self.start()

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.testing import MemoryCluster
 
 
 class JoinTests(SynchronousTestCase):
+    @slow
     def test_withoutGossip(self) -> None:
         """All servers of both datacenters know each other soon, also if no gossip about the new members arrives."""
         cluster = MemoryCluster(3, datacenters=("dc1", "dc2"), configuration={"retry_join_wan": []})

@@ -238,6 +238,7 @@ class OtherDatacenterTests(SilenceTestCase):
 class SlowLinkTests(SilenceTestCase):
     """A link that becomes slow, or a server that pauses, looks like a silent one at first."""
 
+    @slow
     def test_jump(self):
         """Each request takes one round trip, and only the first one makes a server suspected."""
         for first, round_trip in (("GET", 3.5), ("PUT", 3.5), ("GET", 8), ("PUT", 8)):

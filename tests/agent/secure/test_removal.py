@@ -127,6 +127,7 @@ class ClientRemovalTests(OperatedTestCase):
         self.assertEqual(self.nodes(server), ["client2", "server1"])
         self.assertFalse(self.works(lost))
 
+    @slow
     def test_restart_without_leader(self):
         """A restarted server refuses the key before it has a leader, and so before it has its state."""
         cluster = self.start(3, 1)

@@ -53,6 +53,7 @@ class RotationTests(OperatedTestCase):
             self.assertTrue(self.works(client))
         self.assertEqual(len(self.state().cluster.authority.links), 3)
 
+    @slow
     def test_limit(self):
         """The number of trusted roots has a limit. An agent that has missed all rotations still connects."""
         cluster = self.start(1, 1)

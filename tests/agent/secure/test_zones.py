@@ -95,6 +95,7 @@ class ZonesTests(OperatedTestCase):
         self.wait(lambda: self.voters() == "----")
         self.assertEqual([finding["Problem"] for finding in self.findings()], ["server-without-zone"])
 
+    @slow
     def test_failedStandby(self):
         """A standby that has just failed with its zone gets no vote, although it still counts as healthy."""
         self.start_zones("abcc", {"autopilot": {"redundancy_zone_tag": "zone"}, "node_meta": {"zone": "a"}})

@@ -7,6 +7,7 @@ from random import Random
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT, ask
 from tests.agent.stored.restarting import WEB, RestartingTestCase
@@ -308,6 +309,7 @@ class DenialTests(RestartingTestCase):
         self.cluster.advance(3)
         self.assertIsNone(self.authorize())
 
+    @slow
     def test_serverIsBehind(self):
         """A server without the denial does not replace the stored one."""
         self.allow(servers=3)

@@ -114,6 +114,7 @@ class ClusterTests(TimelineTestCase):
         self.cluster.advance(5)
         self.assertEqual(titles(self.get("timeline", other.name), "leader-lost"), [])
 
+    @slow
     def test_restore(self):
         """A restore is one event, and the changes of checks before it stay."""
         self.set_check("passing", "critical")

@@ -74,6 +74,7 @@ class BrowsingTests(SynchronousTestCase):
         for query in ("history", "history?key=a&before=x", "folder?limit=0", f"search?value={'x' * 257}"):
             self.assertEqual(self.ask("GET", f"{ROUTE}/{query}").status, 400)
 
+    @slow
     def test_withoutLeader(self) -> None:
         """The last server still responds to stale reads."""
         self.json("PUT", "/v1/kv/a/b", b"one")
@@ -89,6 +90,7 @@ class BrowsingTests(SynchronousTestCase):
             self.assertEqual([row["Key"] for row in self.json("GET", f"{ROUTE}/{query}&stale")[field]], ["a/b"])
             self.assertEqual(self.ask("GET", f"{ROUTE}/{query}").status, 500)
 
+    @slow
     def test_namesOfRoutes(self) -> None:
         """A key with the name of a route can be written, and can be blocked."""
         keys = sorted(name + rest for name in ("deletions", "folder", "history", "search") for rest in ("", "/a", "s"))

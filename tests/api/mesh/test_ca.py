@@ -5,6 +5,7 @@ from __future__ import annotations
 from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryCluster
 
 
@@ -96,6 +97,7 @@ class WithoutTests(SynchronousTestCase):
 class SecondaryTests(SynchronousTestCase):
     """Two datacenters, the second of which has its certificates from the first."""
 
+    @slow
     def test_leaf(self) -> None:
         """The primary's roots verify a leaf certificate of the secondary, also after a change to another root."""
         cluster = MemoryCluster(1, 1, datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"}).start()

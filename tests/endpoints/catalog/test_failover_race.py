@@ -9,6 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.endpoints.catalog.failover_race import PREFERENCE_SECONDS, FailoverRace
 
 #: The seconds until the response, and whether it has instances; None for an error.
@@ -55,6 +56,7 @@ class FailoverRaceTests(SynchronousTestCase):
         self.assertEqual(self.race([SILENT, FOUND], {0})[:3], (2, (1, True), 0.05))
         self.assertEqual(self.race([SLOW, EMPTY], {0})[:2], (1, (0, True)))
 
+    @slow
     def test_many(self):
         """Any number of targets may be silent, or fail at once."""
         for useless in (SILENT, ERROR):

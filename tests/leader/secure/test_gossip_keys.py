@@ -97,6 +97,7 @@ class RotationTests(GossipKeysTestCase):
         cluster.until(lambda: len(alive_at(cluster["client2"])) == 4, 10)
         self.assertRotated(old)
 
+    @slow
     def test_newLeader(self):
         """Another leader goes on with the rotation, and the former one returns with outdated keys."""
         cluster = self.secure(3, 0)

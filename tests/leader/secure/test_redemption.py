@@ -129,6 +129,7 @@ class RedemptionTests(SecuredClusterTestCase):
             self.assertRefused("only a server", client.redeem, secret=victim.invitation.secret, is_final=False, **relay)
             client.redeem()
 
+    @slow
     def test_race(self):
         """Of agents that ask all servers at once for one use, one succeeds. So it is for one name."""
         servers = self.start(3).servers
@@ -287,6 +288,7 @@ class RenewalTests(SecuredClusterTestCase):
         self.assertEqual(leader.agent.context.consensus.last_index, index)
         self.assertRefused("not known here", self.applicant().renew, token)
 
+    @slow
     def test_withoutLeader(self):
         """A server renews from its state. After a restart without state, it renews only the servers of its file."""
         cluster = self.start(3)

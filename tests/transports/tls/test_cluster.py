@@ -51,6 +51,7 @@ class ClusterTests(LoggingTestCase):
         cluster["client3"].kill(silent=True)
         cluster.until(lambda: self.states(cluster["client1"])["client3"] == FAILED, 15)
 
+    @slow
     def test_handshakesInProbes(self) -> None:
         """If most probes need two handshakes, nobody is suspected, and round trips are measured without them."""
         cluster = self.create(1, 13, "tls max_connections=8", conditions=Conditions(delay=0.02)).start()
@@ -97,6 +98,7 @@ class ClusterTests(LoggingTestCase):
         self.assertIn("certificate signed by unknown authority", self.join_error(server, client))
         self.assertIn("remote error: tls: unknown ca", self.join_error(client, server))
 
+    @slow
     def test_change(self) -> None:
         """Rolling restarts change a cluster from C{direct} to C{tls} and back. Nobody else is suspected."""
         cluster = self.create(1, 2, "direct", configuration={"encrypt": KEY, "leave_on_terminate": False}).start()
@@ -144,6 +146,7 @@ class ClusterTests(LoggingTestCase):
         cluster.advance(10)
         self.assert_healthy()
 
+    @slow
     def test_meshRootsOnlyWithAutoEncrypt(self) -> None:
         """A client agent trusts the mesh's CA only while a server allows C{auto_encrypt}."""
         cluster = self.create(1, 1).start()

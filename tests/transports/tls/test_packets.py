@@ -8,6 +8,7 @@ from twisted.internet.protocol import Protocol
 from twisted.internet.task import Clock
 from twisted.protocols.tls import TLSMemoryBIOFactory
 
+from tests import slow
 from tests.transports.tls.hosts import PORT, Host, HostsTestCase
 from txconsul.interfaces import ISecureNetwork
 from txconsul.net.dialing import factory_for
@@ -89,6 +90,7 @@ class PacketTests(HostsTestCase):
         self.assertFalse(self.send(self.a, self.b, b"first", 1))
         self.assertTrue(self.send(self.a, self.b, b"second", 1.1))
 
+    @slow
     def test_boundedPools(self) -> None:
         """Both pools evict their least recently used connections, and no packet is lost by that."""
         tls = self.tls()
