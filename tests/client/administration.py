@@ -46,6 +46,8 @@ class AdministrationMixin:
             listed.description = made.description = "changed"
             stored = do(part.update(listed))
             made.modify_index, made.other["Hash"] = stored.modify_index, stored.other["Hash"]
+            for one in () if made is policy else (stored, made):  # Consul stores them in a random order
+                one.service_identities.sort(key=lambda identity: identity.service_name)
             self.assertEqual(stored, made)
             for call in (getattr(stranger, kind).get, getattr(stranger, kind).delete):
                 with self.assertRaises(Refused):
