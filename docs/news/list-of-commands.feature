@@ -1,1 +1,0 @@
-The manual has a list of all commands.

@@ -1,1 +1,0 @@
-Agents start and stop the network of a transport if it provides `IService`.

@@ -1,1 +1,0 @@
-Transports can use the agent's certificate, and its check of peers, with other TLS libraries.
