@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from txconsul.language.go.strconv import NumError, format_float, parse_bool, parse_float, parse_int
-from txconsul.language.query_template import BadEvaluation, CompiledTemplate, TemplateValues
+from txconsul.language.query_template import BadEvaluation, CompiledTemplate, TemplateValues, interpolate
 from txconsul.language.query_template_syntax import DEPTH_MAX, BadQueryTemplate
 
 SCOPE = TemplateValues("geo-web-blue", "geo-", "web-blue", "alpha", ("geo-web-blue", "web", "12"))
@@ -29,6 +29,11 @@ class TemplateTests(SynchronousTestCase):
 
     def render(self, text: str, scope: TemplateValues = SCOPE) -> str:
         return CompiledTemplate(text).render(scope)
+
+    def test_subscriptWithOtherVariables(self) -> None:
+        """A subscript is refused, whatever its key is."""
+        for text in ("${a[a]}", "${a[b]}", "${a[f()]}"):
+            self.assertRaises(BadEvaluation, interpolate, text, {"a": "1"})
 
     def test_filledIn(self) -> None:
         """Names and groups are filled in; the rest does not change."""

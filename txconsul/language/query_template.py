@@ -33,6 +33,7 @@ from txconsul.language.query_template_syntax import (
     Variable,
     parse,
 )
+from txconsul.language.recursion import tree_height
 
 
 class BadEvaluation(InvalidRequest):
@@ -76,9 +77,14 @@ class CompiledTemplate:
 
     def __init__(self, text: str) -> None:
         self._tree = parse(text)
-        self._evaluate: _Evaluate | None = None
+        self._program: list[_Instruction] = []
         #: A template without expressions always gives its own text.
         self._fixed = str(self._tree.value) if isinstance(self._tree, Literal) else None
+
+    @property
+    def height(self) -> int:
+        """The number of levels of its syntax tree."""
+        return 1 if self._fixed is not None else tree_height(self._tree, _children)
 
     def render(self, scope: TemplateValues) -> str:
         """
@@ -88,10 +94,12 @@ class CompiledTemplate:
         """
         if self._fixed is not None:
             return self._fixed
-        if self._evaluate is None:
-            _validate_names(self._tree)
-            self._evaluate = _compile(self._tree).evaluate
-        return str(self._evaluate(scope))
+        if not self._program:
+            nodes = _operands_first(self._tree)
+            for node in nodes:
+                _validate_name(node)
+            self._program = _compile(nodes)
+        return _run(self._program, scope)
 
 
 def interpolate(text: str, variables: Mapping[str, str]) -> str:
@@ -106,33 +114,25 @@ def interpolate(text: str, variables: Mapping[str, str]) -> str:
     """
     if "${" not in text:
         return text
-    return str(_compile(_bind_variables(parse(text), variables)).evaluate(TemplateValues()))
+    nodes = [_bind_variable(node, variables) for node in _operands_first(parse(text))]
+    return _run(_compile(nodes), TemplateValues())
 
 
-def _bind_variables(node: Node, variables: Mapping[str, str]) -> Node:
-    """Return the tree with variables replaced by their values."""
+def _bind_variable(node: Node, variables: Mapping[str, str]) -> Node:
+    """Replace a variable by its value, and return any other node as it is."""
     if isinstance(node, Variable):
         if node.name not in variables:
             raise BadEvaluation(f"{node.position}: unknown variable accessed: {node.name}")
         return Literal(variables[node.name], node.position)
     if isinstance(node, FunctionCall):
         raise BadEvaluation(f"{node.position}: unknown function called: {node.name}")
-    if isinstance(node, BinaryOperation):
-        return node._replace(left=_bind_variables(node.left, variables), right=_bind_variables(node.right, variables))
-    if isinstance(node, Choice):
-        condition, yes, no = [_bind_variables(part, variables) for part in (node.condition, node.yes, node.no)]
-        return Choice(condition, yes, no, node.position)
-    if isinstance(node, JoinedParts):
-        return node._replace(parts=tuple([_bind_variables(part, variables) for part in node.parts]))
     return node
 
 
 # ---- names ----
 
 
-def _validate_names(node: Node) -> None:
-    for inner in _children(node):
-        _validate_names(inner)
+def _validate_name(node: Node) -> None:
     if isinstance(node, Variable) and node.name not in _VARIABLES:
         raise BadEvaluation(f"{node.position}: unknown variable accessed: {node.name}")
     if isinstance(node, FunctionCall):
@@ -140,6 +140,15 @@ def _validate_names(node: Node) -> None:
             raise BadEvaluation(f"{node.position}: unknown function called: {node.name}")
         if len(node.arguments) != 1:
             raise BadEvaluation(f"{node.position}: {node.name}: expected 1 arguments, got {len(node.arguments)}")
+
+
+def _operands_first(tree: Node) -> list[Node]:
+    """Return the nodes in the order of their evaluation: from left to right, and each after its operands."""
+    nodes, waiting = [], [tree]
+    while waiting:
+        nodes.append(waiting.pop())
+        waiting += _children(nodes[-1])
+    return nodes[::-1]
 
 
 def _children(node: Node) -> tuple[Node, ...]:
@@ -160,26 +169,40 @@ _NAMES: dict[type, str] = {str: "TypeString", int: "TypeInt", float: "TypeFloat"
 _PRINTED: dict[type, str] = {str: "type string", int: "type int", float: "type float", bool: "type bool"}
 
 
-class _Typed(NamedTuple):
-    """An expression and the type of its result."""
+class _Instruction:
+    """
+    Replaces the operands of one node on a stack of values by its result.
 
-    type: type
-    evaluate: _Evaluate
+    @ivar type: the type of the result, before its conversion.
+    @ivar evaluate: C{(scope, *operands) -> result}.
+    """
+
+    __slots__ = ("conversion", "evaluate", "operand_count", "type")
+
+    def __init__(self, type_: type, operand_count: int, evaluate: Callable[..., object]) -> None:
+        self.type = type_
+        self.operand_count = operand_count
+        self.evaluate = evaluate
+        self.conversion: Callable[[Any], object] | None = None
+
+    def convert_to(self, target: type) -> bool:
+        """Have the result converted to a type, and return whether HIL allows that."""
+        self.conversion = _CONVERSIONS.get((self.type, target))
+        return self.type is target or self.conversion is not None
+
+
+def _run(program: list[_Instruction], scope: TemplateValues) -> str:
+    """Evaluate a program. As in HIL, both sides of a choice or a logical operator are evaluated, and may fail."""
+    stack: list[object] = []
+    for instruction in program:
+        first = len(stack) - instruction.operand_count
+        result = instruction.evaluate(scope, *stack[first:])
+        stack[first:] = [result if instruction.conversion is None else instruction.conversion(result)]
+    return str(stack[0])
 
 
 def _error_at(position: TextPosition, what: str) -> BadEvaluation:
     return BadEvaluation(f"at column {position.column}, line {position.line}: {what}")
-
-
-def _convert(expression: _Typed, target: type) -> _Typed | None:
-    """Convert the expression to another type; None if HIL has no such conversion."""
-    if expression.type is target:
-        return expression
-    convert = _CONVERSIONS.get((expression.type, target))
-    if convert is None:
-        return None
-    inner = expression.evaluate
-    return _Typed(target, lambda scope: convert(inner(scope)))
 
 
 def _with_hil_errors(name: str, read: Callable[[str], object]) -> Callable[[str], object]:
@@ -210,96 +233,77 @@ _CONVERSIONS: dict[tuple[type, type], Callable[[Any], object]] = {
 }
 
 
-def _compile(node: Node) -> _Typed:
-    """@raise BadEvaluation: a value does not fit."""
+def _compile(nodes: list[Node]) -> list[_Instruction]:
+    """
+    Compile nodes that are in the order of their evaluation.
+
+    @raise BadEvaluation: a value does not fit.
+    """
+    program: list[_Instruction] = []
+    stack: list[_Instruction] = []
+    for node in nodes:
+        first = len(stack) - len(_children(node))
+        program.append(_compile_node(node, stack[first:]))
+        stack[first:] = program[-1:]
+    return program
+
+
+def _compile_node(node: Node, operands: list[_Instruction]) -> _Instruction:
     if isinstance(node, Literal):
         value = node.value
-        return _Typed(type(value), lambda scope: value)
+        return _Instruction(type(value), 0, lambda scope: value)
     if isinstance(node, Variable):
-        return _Typed(str, _VARIABLES[node.name])
+        return _Instruction(str, 0, _VARIABLES[node.name])
     if isinstance(node, Subscript):
-        _compile(node.key)
         raise _error_at(node.position, "invalid index operation into non-indexable type: TypeString")
     if isinstance(node, FunctionCall):
-        return _compile_call(node)
+        return _compile_call(node, *operands)
     if isinstance(node, Choice):
-        return _compile_choice(node)
+        return _compile_choice(node, *operands)
     if isinstance(node, BinaryOperation):
-        return _compile_operation(node)
-    parts = [_convert(_compile(part), str) for part in node.parts]  # all types are converted to strings
-    evaluates = [part.evaluate for part in parts if part is not None]
-    return _Typed(str, lambda scope: "".join([evaluate(scope) for evaluate in evaluates]))
+        return _compile_operation(node, operands)
+    for part in operands:
+        part.convert_to(str)  # this is allowed for all types
+    return _Instruction(str, len(operands), lambda scope, *parts: "".join(parts))
 
 
-def _compile_call(node: FunctionCall) -> _Typed:
-    expression = _compile(node.arguments[0])
-    number = _convert(expression, int)
-    if number is None:
-        raise _error_at(node.position, f"{node.name}: argument 1 should be type int, got {_PRINTED[expression.type]}")
-    evaluate = number.evaluate
-
-    def match(scope: TemplateValues) -> str:
-        place = evaluate(scope)
-        return scope.matches[place] if 0 <= place < len(scope.matches) else ""
-
-    return _Typed(str, match)
+def _compile_call(node: FunctionCall, number: _Instruction) -> _Instruction:
+    if not number.convert_to(int):
+        raise _error_at(node.position, f"{node.name}: argument 1 should be type int, got {_PRINTED[number.type]}")
+    return _Instruction(str, 1, lambda scope, place: scope.matches[place] if 0 <= place < len(scope.matches) else "")
 
 
-def _compile_choice(node: Choice) -> _Typed:
-    expression, yes, no = _compile(node.condition), _compile(node.yes), _compile(node.no)
-    condition = _convert(expression, bool)
-    if condition is None:
-        raise _error_at(node.position, f"condition must be type bool, not {_PRINTED[expression.type]}")
+def _compile_choice(node: Choice, condition: _Instruction, yes: _Instruction, no: _Instruction) -> _Instruction:
+    if not condition.convert_to(bool):
+        raise _error_at(node.position, f"condition must be type bool, not {_PRINTED[condition.type]}")
     # a string is converted to the type of the other side, otherwise the first side decides
     target = no.type if yes.type is str else yes.type
-    first, second = _convert(yes, target), _convert(no, target)
-    if first is None or second is None:
+    if not (yes.convert_to(target) and no.convert_to(target)):
         both = f"{_PRINTED[yes.type]} and {_PRINTED[no.type]}"
         raise _error_at(node.position, f"true and false expression types must match; have {both}")
-    test, left, right = condition.evaluate, first.evaluate, second.evaluate
-
-    def choose(scope: TemplateValues) -> object:
-        chosen, first, other = test(scope), left(scope), right(scope)  # both are evaluated, and may fail
-        return first if chosen else other
-
-    return _Typed(target, choose)
+    return _Instruction(target, 3, lambda scope, chosen, first, other: first if chosen else other)
 
 
-def _compile_operation(node: BinaryOperation) -> _Typed:
-    sides = (_compile(node.left), _compile(node.right))
+def _compile_operation(node: BinaryOperation, sides: list[_Instruction]) -> _Instruction:
     if node.operator in ("&&", "||"):
-        operands = []
         for side in sides:
-            operand = _convert(side, bool)
-            if operand is None:
+            if not side.convert_to(bool):
                 raise _error_at(node.position, f"logical operators require boolean operands, not {_NAMES[side.type]}")
-            operands.append(operand)
-        return _compile_binary(bool, _LOGICAL[node.operator], operands)
+        return _compile_binary(bool, _LOGICAL[node.operator])
     has_float = float in (sides[0].type, sides[1].type)
-    if node.operator in ("==", "!="):
-        return _compile_binary(bool, _COMPARISONS[node.operator], _convert_operands(node, sides, sides[0].type))
-    target: type = float if has_float else int
-    operands = _convert_operands(node, sides, target)
+    target: type = sides[0].type if node.operator in ("==", "!=") else float if has_float else int
+    for number, side in enumerate(sides, 1):
+        if not side.convert_to(target):
+            raise _error_at(node.position, f"operand {number} should be {_NAMES[target]}, got {_NAMES[side.type]}")
     if node.operator in _COMPARISONS:
-        return _compile_binary(bool, _COMPARISONS[node.operator], operands)
+        return _compile_binary(bool, _COMPARISONS[node.operator])
     if has_float and node.operator == "%":
         raise _error_at(node.position, "modulo cannot be used with floats")
-    return _compile_binary(target, (_FLOAT_OPERATORS if has_float else _INTEGER_OPERATORS)[node.operator], operands)
+    return _compile_binary(target, (_FLOAT_OPERATORS if has_float else _INTEGER_OPERATORS)[node.operator])
 
 
-def _convert_operands(node: BinaryOperation, sides: tuple[_Typed, _Typed], target: type) -> list[_Typed]:
-    operands = []
-    for number, side in enumerate(sides, 1):
-        operand = _convert(side, target)
-        if operand is None:
-            raise _error_at(node.position, f"operand {number} should be {_NAMES[target]}, got {_NAMES[side.type]}")
-        operands.append(operand)
-    return operands
-
-
-def _compile_binary(result: type, apply: Callable[[T, T], object], operands: list[_Typed]) -> _Typed:
-    left, right = operands[0].evaluate, operands[1].evaluate
-    return _Typed(result, lambda scope: apply(left(scope), right(scope)))
+def _compile_binary(result: type, apply: Callable[[T, T], object]) -> _Instruction:
+    return _Instruction(result, 2, lambda scope, left, right: apply(left, right))
 
 
 # ---- arithmetic ----

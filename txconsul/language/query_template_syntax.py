@@ -18,8 +18,9 @@ from unicodedata import category
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import NumError, atoi
+from txconsul.language.recursion import Recursive, run_recursive
 
-#: Maximum nesting of expressions. Each level uses about ten Python stack frames.
+#: Maximum nesting of expressions. A tree can be far higher, since each operator also adds a level to its left operand.
 DEPTH_MAX = 40
 
 
@@ -101,6 +102,8 @@ def parse(text: str) -> Node:
 
     @raise BadQueryTemplate: it has a syntax error.
     """
+    if "$" not in text:
+        return Literal(text, TextPosition(1, 1))
     return _Parser(text).parse_template()
 
 
@@ -238,6 +241,7 @@ _LEVELS = (
     frozenset({"+", "-"}),
     frozenset({"*", "/", "%"}),
 )
+_LEVEL_OF = {operator: level for level, operators in enumerate(_LEVELS) for operator in operators}
 _ESCAPES = {"\\": "\\", "n": "\n", '"': '"'}
 _DOLLARS_OR_BACKSLASH = re.compile(r"\$\$|\\(.?)", re.DOTALL)
 
@@ -249,7 +253,7 @@ class _Parser:
         self._depth = 0
 
     def parse_template(self) -> Node:
-        return self._sequence("text", "end", self._ahead.position)
+        return run_recursive(self._sequence("text", "end", self._ahead.position))
 
     def _next_token(self) -> _Token:
         taken, self._ahead = self._ahead, self._scanner.next()
@@ -271,7 +275,7 @@ class _Parser:
         if token.kind != kind:
             raise self._unexpected_token(quote(kind), token)
 
-    def _sequence(self, literal: str, end: str, position: TextPosition) -> Node:
+    def _sequence(self, literal: str, end: str, position: TextPosition) -> Recursive[Node]:
         """Parse text with expressions in it."""
         parts: list[Node] = []
         while True:
@@ -281,7 +285,7 @@ class _Parser:
             if token.kind == literal:
                 parts.append(Literal(self._unescape(token), token.position))
             elif token.kind == "${":
-                parts.append(self._parse_expression())
+                parts.append((yield self._parse_expression()))
                 self._require("}")
             else:
                 raise self._unexpected_token('"${"', token)
@@ -309,54 +313,54 @@ class _Parser:
 
         return _DOLLARS_OR_BACKSLASH.sub(unescape, token.content)
 
-    def _parse_expression(self) -> Node:
+    def _parse_expression(self) -> Recursive[Node]:
         position = self._ahead.position
         self._increase_depth(position)
-        node = self._parse_binary(0)
+        node = yield from self._parse_binary(0)
         if self._ahead.kind == "?":
             self._next_token()
-            yes = self._parse_expression()
+            yes = yield self._parse_expression()
             colon = self._next_token()
             if colon.kind != ":":
                 raise self._unexpected_token(":", colon)
-            node = Choice(node, yes, self._parse_expression(), position)
+            node = Choice(node, yes, (yield self._parse_expression()), position)
         self._depth -= 1
         return node
 
-    def _parse_binary(self, level: int) -> Node:
-        if level == len(_LEVELS):
-            return self._parse_term()
+    def _parse_binary(self, lowest: int) -> Recursive[Node]:
+        """Parse terms with operators of this level of precedence, or of a higher one."""
         position = self._ahead.position
-        node = self._parse_binary(level + 1)
+        node = yield from self._parse_term()
         count = self._depth
-        while self._ahead.kind in _LEVELS[level]:
-            self._increase_depth(self._ahead.position)  # a chain of operators nests to the left
-            operator = self._next_token().kind
-            node = BinaryOperation(operator, node, self._parse_binary(level + 1), position)
-        self._depth = count
+        while (level := _LEVEL_OF.get(self._ahead.kind, -1)) >= lowest:
+            while self._ahead.kind in _LEVELS[level]:
+                self._increase_depth(self._ahead.position)  # a chain of operators nests to the left
+                operator = self._next_token().kind
+                node = BinaryOperation(operator, node, (yield self._parse_binary(level + 1)), position)
+            self._depth = count
         return node
 
-    def _parse_term(self) -> Node:
+    def _parse_term(self) -> Recursive[Node]:
         token = self._ahead
         if token.kind == "(":
             self._next_token()
-            node = self._parse_expression()
+            node: Node = yield self._parse_expression()
             self._require(")")
             return node
         if token.kind == "open quote":
             self._next_token()
-            return self._sequence("string", "close quote", token.position)
+            return (yield from self._sequence("string", "close quote", token.position))
         if token.kind in ("integer", "float", "bool"):
             return Literal(self._literal_value(self._next_token()), token.position)
         if token.kind in ("-", "!"):
             self._next_token()
             self._increase_depth(token.position)
-            operand = self._parse_term()
+            operand = yield self._parse_term()
             self._depth -= 1
             start = Literal(0, token.position) if token.kind == "-" else Literal(False, token.position)
             return BinaryOperation("-" if token.kind == "-" else "==", start, operand, token.position)
         if token.kind == "name":
-            return self._parse_name()
+            return (yield from self._parse_name())
         raise self._unexpected_token("expression", token)
 
     def _literal_value(self, token: _Token) -> int | float | bool:
@@ -369,14 +373,14 @@ class _Parser:
         except NumError as error:
             raise self._error_at(token.position, f"invalid integer: {error}") from None
 
-    def _parse_name(self) -> Node:
+    def _parse_name(self) -> Recursive[Node]:
         """Parse a variable, a subscript, or a call."""
         token = self._next_token()
         if self._ahead.kind == "(":
             self._next_token()
             arguments: list[Node] = []
             while self._ahead.kind != ")":
-                arguments.append(self._parse_expression())
+                arguments.append((yield self._parse_expression()))
                 if self._ahead.kind != ",":
                     break
                 self._next_token()
@@ -386,6 +390,6 @@ class _Parser:
         if self._ahead.kind != "[":
             return variable
         position = self._next_token().position
-        key = self._parse_expression()
+        key = yield self._parse_expression()
         self._require("]")
         return Subscript(variable, key, position)

@@ -55,6 +55,12 @@ class QueryTemplate:
         self._render(query.name, "")
         self._rendered: dict[tuple[str, str], PreparedQuery] = {}
 
+    @property
+    def height(self) -> int:
+        """The number of levels of the highest syntax tree, of a string or of the regular expression."""
+        pattern = 0 if self._pattern is None else self._pattern.height
+        return max(pattern, *[template.height for template in self._templates.values()])
+
     def _parse(self, path: str, text: str) -> str:
         try:
             self._templates[path] = CompiledTemplate(text)
@@ -91,6 +97,22 @@ class QueryTemplate:
         if query.template.remove_empty_tags:
             service = replace(service, tags=tuple([tag for tag in service.tags or () if tag]))
         return replace(query, service=service)
+
+
+def template_characters(query: PreparedQuery) -> int:
+    """
+    Return the total length of a template's name, regular expression and strings.
+
+    A string without a dollar sign is not parsed, so it counts as one character.
+    """
+    lengths = [len(query.name), len(query.template.regexp)]
+
+    def collect(path: str, text: str) -> str:
+        lengths.append(len(text) if "$" in text else 1)
+        return text
+
+    _visit_service(query.service, collect)
+    return sum(lengths)
 
 
 def _visit_service(service: ServiceQuery, visit: _Visit) -> ServiceQuery:

@@ -12,10 +12,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.endpoints.serving import Served
+from tests.state.random_templates import formula_of_height, pattern_of_height
 from txconsul.door.instance_selection import Selections, select
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
+from txconsul.endpoints.catalog.prepared_queries import TEMPLATE_CHARACTERS_MAX, TEMPLATE_HEIGHT_MAX, QueryNotFound
 from txconsul.endpoints.catalog.query_execution import failover_targets
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
 from txconsul.records.catalog.coordinates import Coordinate, Position
@@ -38,6 +39,7 @@ from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions, QuerySource
 from txconsul.sized_cache import Budget
+from txconsul.state.query_template import QueryTemplate
 from txconsul.steps import finish
 
 WEB = ServiceQuery(service="web")
@@ -173,6 +175,56 @@ class WritingTests(SynchronousTestCase):
         self.refused("raft apply failed: name 'q' aliases an existing query name", name="q")
         bad = QueryTemplateOptions(type="suffix")
         self.refused("raft apply failed: failed compiling template: Bad Template.Type 'suffix'", name="t", template=bad)
+
+
+class TemplateWritingTests(SynchronousTestCase):
+    """A template is compiled before it is proposed."""
+
+    def setUp(self) -> None:
+        self.served = Querying()
+
+    def put(self, text: str = "web", regexp: str = "", name: str = "q", tags: tuple[str, ...] = ()) -> None:
+        """Write a template to a new server."""
+        self.served = Querying()
+        template = QueryTemplateOptions(type="name_prefix_match", regexp=regexp)
+        self.served.put(name=name, template=template, service=ServiceQuery(service=text, tags=tags))
+
+    def refusal(self, **fields: Any) -> str:
+        """Return the error of a template, which must not have been proposed."""
+        error = self.assertRaises(InvalidRequest, self.put, **fields)
+        self.assertEqual(self.served.consensus.proposed, [])
+        return str(error)
+
+    def test_invalid(self) -> None:
+        """An invalid template has the error that Consul's state returns."""
+        self.assertEqual(
+            self.refusal(regexp="("),
+            "raft apply failed: failed compiling template: Bad Regexp: error parsing regexp: missing closing ): `(`",
+        )
+
+    def test_unexpectedError(self) -> None:
+        """A template that meets a bug does not reach the log."""
+        self.patch(QueryTemplate, "_render", lambda *arguments: 1 / 0)
+        self.assertRaises(ZeroDivisionError, self.put)
+        self.assertEqual(self.served.consensus.proposed, [])
+
+    def test_characters(self) -> None:
+        """Each part of a template counts towards its size."""
+        others = 5  # the name, and the four strings that each service query has
+        for fields in (
+            lambda more: {"name": "q" * (1 + more)},
+            lambda more: {"text": "$" + "a" * more},
+            lambda more: {"regexp": "[" + "a" * (more - 2) + "]"},
+            lambda more: {"tags": ("plain",) * more},
+        ):
+            self.put(**fields(TEMPLATE_CHARACTERS_MAX - others))
+            self.assertIn("10000 characters", self.refusal(**fields(TEMPLATE_CHARACTERS_MAX - others + 1)))
+
+    def test_height(self) -> None:
+        """The levels of formulas and of regular expressions are limited."""
+        for field, of_height in (("text", formula_of_height), ("regexp", pattern_of_height)):
+            self.put(**{field: of_height(TEMPLATE_HEIGHT_MAX)})
+            self.assertIn("300 levels", self.refusal(**{field: of_height(TEMPLATE_HEIGHT_MAX + 1)}))
 
 
 class ReadingTests(SynchronousTestCase):

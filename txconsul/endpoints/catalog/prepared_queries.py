@@ -35,6 +35,11 @@ if TYPE_CHECKING:
 
 #: Replaces a token in responses to those who may not see it. It is refused as a token in writes.
 REDACTED = "<hidden>"
+#: The size of a template in a request: every server compiles it without a pause. Stored ones may be larger.
+TEMPLATE_CHARACTERS_MAX = 10_000
+#: The levels of its syntax trees. At about 480, a server of 0.9.0 in the same cluster would run out of stack.
+TEMPLATE_HEIGHT_MAX = 300
+_REFUSAL = "raft apply failed"
 
 
 class QueryNotFound(NotFound):
@@ -55,7 +60,7 @@ def _query_id(request: PreparedQueryRequest, result: object, leader: LeaderConte
     PreparedQueryRequest,
     Command.PREPARED_QUERY,
     after=_query_id,
-    refusal="raft apply failed",
+    refusal=_REFUSAL,
     timer="prepared-query.apply",
     reply=str,
 )
@@ -75,6 +80,8 @@ def apply(
     if request.op in ("create", "update"):
         with invalid_as("Invalid prepared query"):
             _validate_query(query)
+        if query.template.type:
+            _validate_template(query)
     elif request.op != "delete":
         raise InvalidRequest(f"Unknown prepared query operation: {request.op}")
     return PreparedQueryRequest(datacenter=request.datacenter, op=request.op, query=query)
@@ -90,7 +97,7 @@ def _find_existing(store: Store, id: str) -> PreparedQuery:
 
 def _validate_query(query: PreparedQuery) -> None:
     """
-    @raise InvalidRequest: the query is not valid. The state checks its name, session and template; datacenters and
+    @raise InvalidRequest: the query is not valid. The state checks its name and session; datacenters and
         token are checked when it runs.
     """
     if not (query.name or query.template.type or query.session):
@@ -101,6 +108,24 @@ def _validate_query(query: PreparedQuery) -> None:
         )
     _validate_service(query.service)
     _validate_dns(query.dns)
+
+
+def _validate_template(query: PreparedQuery) -> None:
+    """
+    Compile a template as the state will, so that an unexpected error fails only this request.
+
+    An invalid template is not proposed either, since some of them stop a server of 0.9.0.
+
+    @raise InvalidRequest: it is too large; or it is invalid, with the text of the state's refusal, as in Consul.
+    """
+    from txconsul.state.query_template import QueryTemplate, template_characters  # loaded by servers at their start
+
+    if template_characters(query) > TEMPLATE_CHARACTERS_MAX:
+        raise InvalidRequest(f"Invalid prepared query: the template has more than {TEMPLATE_CHARACTERS_MAX} characters")
+    with invalid_as(f"{_REFUSAL}: failed compiling template"):
+        template = QueryTemplate(query)
+    if template.height > TEMPLATE_HEIGHT_MAX:
+        raise InvalidRequest(f"Invalid prepared query: the template nests more than {TEMPLATE_HEIGHT_MAX} levels deep")
 
 
 def _validate_service(service: ServiceQuery) -> None:

@@ -18,11 +18,13 @@ _INTEGER = re.compile(r"[-+]?(0[xX](_?[0-9a-fA-F])+|0[bB](_?[01])+|0[oO]?(_?[0-7
 _DECIMAL = re.compile(r"[-+]?[0-9]+")
 #: More digits than a 64-bit number has in any base. Python's conversion of long strings takes quadratic time.
 _DIGITS_MAX = 200
-_DIGITS = r"[0-9](?:_?[0-9])*"
+# Each digit of a float can match in only one way, so that refusing a long text does not take quadratic time.
+_DIGITS = r"[0-9]+(?:_[0-9]+)*"
 _FLOAT = re.compile(
-    rf"[-+]?(?:(?:{_DIGITS}\.?(?:{_DIGITS})?|\.{_DIGITS})(?:[eE][-+]?[0-9]+)?|inf|infinity|nan)", re.IGNORECASE
+    rf"[-+]?(?:(?:{_DIGITS}(?:\.(?:{_DIGITS})?)?|\.{_DIGITS})(?:[eE][-+]?[0-9]+)?|inf|infinity|nan)",
+    re.IGNORECASE | re.ASCII,
 )
-_HEXADECIMAL_FLOAT = re.compile(r"[-+]?0[xX][0-9a-fA-F]*\.?[0-9a-fA-F]*[pP][-+]?[0-9]+")
+_HEXADECIMAL_FLOAT = re.compile(r"[-+]?0[xX](?:[0-9a-fA-F]+(?:\.[0-9a-fA-F]*)?|\.[0-9a-fA-F]+)[pP][-+]?[0-9]+")
 #: From this number on, Go uses an exponent. Python does so from 1e16 on.
 _EXPONENT_MIN = 1e6
 
@@ -104,7 +106,10 @@ def parse_float(text: str) -> float:
     @raise NumError: the string is not a number, or too large.
     """
     if _HEXADECIMAL_FLOAT.fullmatch(text):
-        return float.fromhex(text)
+        try:
+            return float.fromhex(text)
+        except OverflowError:
+            raise NumError("ParseFloat", text, is_range=True) from None
     if not _FLOAT.fullmatch(text):
         raise NumError("ParseFloat", text)
     value = float(text)

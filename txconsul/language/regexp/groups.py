@@ -10,9 +10,10 @@ Source: Cox, Regular Expression Matching in the Wild (2010), on RE2's bit-state 
 
 from __future__ import annotations
 
+from txconsul.language.recursion import Recursive, tree_height
 from txconsul.language.regexp.matching import TooCostly, anchor_matches
 from txconsul.language.regexp.program import CompiledPattern
-from txconsul.language.regexp.syntax import Alternate, Anchor, CaptureGroup, Chars, Concat, Node, Repeat, parse
+from txconsul.language.regexp.syntax import Alternate, CaptureGroup, Chars, Node, Repeat, children, parse
 
 #: Maximum number of instructions for one text: about 50 ms of CPU time. The names that templates match have some tens
 #: of characters.
@@ -33,13 +34,20 @@ class GroupPattern(CompiledPattern[_Save]):
     A compiled pattern.
 
     @ivar groups: the number of groups, without the whole match.
+    @ivar height: the number of levels of its syntax tree.
     @raise BadRegexp: the pattern is not valid in Go, or too large.
     """
 
     def __init__(self, pattern: str) -> None:
         super().__init__(pattern)
         self.groups = 0
-        self._start = self._compile(parse(pattern), self._emit(None))
+        tree = parse(pattern)
+        self._start = self._compile_tree(tree)
+        self.height = tree_height(tree, children)
+        # a step must be quick for a class of any size; a repetition has the same class in many instructions
+        classes = {id(test): test for test in self._tests if isinstance(test, Chars)}
+        merged = {key: test.merged() for key, test in classes.items()}
+        self._tests = [merged.get(id(test), test) for test in self._tests]
 
     def match(self, text: str) -> list[str]:
         """
@@ -55,22 +63,22 @@ class GroupPattern(CompiledPattern[_Save]):
 
     # ---- compiling, from the end to the start ----
 
-    def _compile_group(self, node: CaptureGroup, after: int) -> int:
+    def _compile_group(self, node: CaptureGroup, after: int) -> Recursive[int]:
         self.groups = max(self.groups, node.number)
         end = self._emit(_Save(2 * node.number + 1), after)
-        return self._emit(_Save(2 * node.number), self._compile(node.part, end))
+        return self._emit(_Save(2 * node.number), (yield self._compile(node.part, end)))
 
-    def _compile_repeat(self, node: Repeat, after: int) -> int:
+    def _compile_repeat(self, node: Repeat, after: int) -> Recursive[int]:
         least = node.least
         if node.most < 0:
             # a part that can match the empty string is repeated as (x+)?, so that it is tried once even if it consumes
             # nothing
-            if least == 0 and not _may_be_empty(node.part):
+            if least == 0 and not (yield _may_be_empty(node.part)):
                 loop = self._emit(None)
-                self._next[loop] = _by_preference(node.lazy, self._compile(node.part, loop), after)
+                self._next[loop] = _by_preference(node.lazy, (yield self._compile(node.part, loop)), after)
                 return loop
             loop = self._emit(None)
-            first = self._compile(node.part, loop)
+            first: int = yield self._compile(node.part, loop)
             self._next[loop] = _by_preference(node.lazy, first, after)
             if least == 0:
                 return self._emit(None, *_by_preference(node.lazy, first, after))
@@ -78,9 +86,9 @@ class GroupPattern(CompiledPattern[_Save]):
         else:
             first = after
             for _ in range(node.most - least):
-                first = self._emit(None, *_by_preference(node.lazy, self._compile(node.part, first), after))
+                first = self._emit(None, *_by_preference(node.lazy, (yield self._compile(node.part, first)), after))
         for _ in range(least):
-            first = self._compile(node.part, first)
+            first = yield self._compile(node.part, first)
         return first
 
     # ---- matching ----
@@ -88,8 +96,8 @@ class GroupPattern(CompiledPattern[_Save]):
     def _search(self, text: str) -> list[int] | None:
         """Return the start and end positions of the match and its groups, -1 for a group that did not take part."""
         seen: set[tuple[int, int]] = set()
+        places = [-1] * (2 * self.groups + 2)  # an attempt that fails restores them
         for start in range(len(text) + 1):
-            places = [-1] * (2 * self.groups + 2)
             end = self._match(text, start, places, seen)
             if end >= 0:
                 places[:2] = start, end
@@ -99,14 +107,18 @@ class GroupPattern(CompiledPattern[_Save]):
     def _match(self, text: str, start: int, places: list[int], seen: set[tuple[int, int]]) -> int:
         """Return the end of a match that starts here, or -1."""
         tests, following, size = self._tests, self._next, len(text)
-        # the stack of what is still to be tried: an instruction and a position, or a slot and its earlier value
-        waiting: list[tuple[int, int]] = [(self._start, start)]
+        # the stack of what is still to be tried: alternative instructions, the number of the next one and a position;
+        # or no instructions, a slot and its earlier value
+        waiting: list[tuple[tuple[int, ...], int, int]] = [((self._start,), 0, start)]
         while waiting:
-            step = waiting.pop()
-            place, at = step
-            if place < 0:
-                places[~place] = at
+            alternatives, number, at = waiting.pop()
+            if not alternatives:
+                places[number] = at
                 continue
+            if number + 1 < len(alternatives):
+                waiting.append((alternatives, number + 1, at))
+            place = alternatives[number]
+            step = place, at
             if step in seen:
                 continue
             if len(seen) >= STEPS_MAX:
@@ -121,11 +133,11 @@ class GroupPattern(CompiledPattern[_Save]):
                     continue
                 at += 1
             elif isinstance(test, _Save):
-                waiting.append((~test.slot, places[test.slot]))
+                waiting.append(((), test.slot, places[test.slot]))
                 places[test.slot] = at
             elif not anchor_matches(test.kind, text[at - 1] if at else "", text[at] if at < size else ""):
                 continue
-            waiting.extend([(target, at) for target in reversed(following[place])])
+            waiting.append((following[place], 0, at))
         return -1
 
 
@@ -133,13 +145,13 @@ def _by_preference(lazy: bool, more: int, enough: int) -> tuple[int, int]:
     return (enough, more) if lazy else (more, enough)
 
 
-def _may_be_empty(node: Node) -> bool:
+def _may_be_empty(node: Node) -> Recursive[bool]:
     if isinstance(node, Chars):
         return False
-    if isinstance(node, Anchor):
+    if isinstance(node, Repeat) and node.least == 0:
         return True
-    if isinstance(node, Concat):
-        return all(map(_may_be_empty, node.parts))
-    if isinstance(node, Alternate):
-        return any(map(_may_be_empty, node.parts))
-    return (isinstance(node, Repeat) and node.least == 0) or _may_be_empty(node.part)
+    one_is_enough = isinstance(node, Alternate)
+    for part in children(node):
+        if (yield _may_be_empty(part)) is one_is_enough:
+            return one_is_enough
+    return not one_is_enough

@@ -97,8 +97,7 @@ class Pattern(CompiledPattern[Never]):
             raise BadRegexp("expression too large", pattern)
         super().__init__(pattern, size_max)
         self._allowance = allowance
-        end = self._emit(None)
-        self._start = self._compile(parse(pattern), end)
+        self._start = self._compile_tree(parse(pattern))
         self.forget()
 
     @property

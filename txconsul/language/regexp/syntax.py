@@ -14,14 +14,16 @@ Source: RE2's syntax page and the documentation of Go's regexp/syntax.
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
 from collections.abc import Collection
 from unicodedata import category
 
 import msgspec
 
 from txconsul.errors import TxconsulError
+from txconsul.language.recursion import Recursive, run_recursive
 
-#: Maximum nesting of groups. Each level uses several Python stack frames.
+#: Maximum nesting of groups. A tree can be far higher, since C{a?(?i)?} repeats a repetition without a group.
 DEPTH_MAX = 60
 #: Maximum number of counted repetitions, with nested repetitions multiplied: RE2's limit.
 REPEAT_MAX = 1000
@@ -38,6 +40,7 @@ class ClassMembers(msgspec.Struct, frozen=True):
     """
     A part of a character class: ranges (first and last character, inclusive) or a general category.
 
+    @ivar ranges: they are sorted, and do not overlap.
     @ivar category: the start of the category's name; empty for ranges.
     """
 
@@ -49,10 +52,8 @@ class ClassMembers(msgspec.Struct, frozen=True):
         """Return whether the character is in the ranges or the category, before negation."""
         if self.category and category(letter).startswith(self.category):
             return True
-        for low, high in self.ranges:  # noqa: SIM110 - a loop takes a third of the time of a generator
-            if low <= letter <= high:
-                return True
-        return False
+        after = bisect_right(self.ranges, (letter, "\U0010ffff"))
+        return after > 0 and letter <= self.ranges[after - 1][1]
 
 
 class Chars(msgspec.Struct, frozen=True):
@@ -73,6 +74,19 @@ class Chars(msgspec.Struct, frozen=True):
             if any(map(member.has, letters)) is not member.negated:
                 return not self.negated
         return self.negated
+
+    def merged(self) -> Chars:
+        """Return the same class with few members: one for all plain ranges, and each named class once."""
+        if len(self.members) < 2:
+            return self
+        ranges: list[tuple[str, str]] = []
+        for low, high in sorted({pair for member in self.members if not member.negated for pair in member.ranges}):
+            if ranges and low <= ranges[-1][1]:
+                ranges[-1] = ranges[-1][0], max(high, ranges[-1][1])
+            else:
+                ranges.append((low, high))
+        named = dict.fromkeys([member for member in self.members if member.negated or member.category])
+        return Chars((ClassMembers(tuple(ranges)), *named), self.negated, self.fold)
 
 
 class Anchor(msgspec.Struct, frozen=True):
@@ -95,15 +109,16 @@ class Alternate(msgspec.Struct, frozen=True):
 
 class Repeat(msgspec.Struct, frozen=True):
     """
-    A repetition. C{most} is -1 without a maximum; C{counted} is true for the form C{{n,m}}.
+    A repetition. C{most} is -1 without a maximum.
 
+    @ivar product: the largest product of the counts in C{{n,m}} of this repetition and of nested ones.
     @ivar lazy: prefer fewer repetitions.
     """
 
     part: Node
     least: int
     most: int
-    counted: bool
+    product: int
     lazy: bool = False
 
 
@@ -175,16 +190,25 @@ def _cases(letter: str) -> Collection[str]:
     return {variant for variant in cases if len(variant) == 1}
 
 
-def _product(node: Node) -> int:
+def children(node: Node) -> tuple[Node, ...]:
+    """Return the nodes directly below a node."""
+    if isinstance(node, (Repeat, CaptureGroup)):
+        return (node.part,)
+    return node.parts if isinstance(node, (Concat, Alternate)) else ()
+
+
+def _product(tree: Node) -> int:
     """Return the largest product of nested counted repetitions."""
-    if isinstance(node, Repeat):
-        times = (node.least if node.most < 0 else node.most) if node.counted else 1
-        return times * _product(node.part)
-    if isinstance(node, CaptureGroup):
-        return _product(node.part)
-    if isinstance(node, (Concat, Alternate)):
-        return max((_product(part) for part in node.parts), default=1)
-    return 1
+    largest, waiting = 0, [tree]
+    while waiting:
+        node = waiting.pop()
+        if isinstance(node, Repeat):
+            largest = max(largest, node.product)
+        elif parts := children(node):
+            waiting += parts
+        else:
+            largest = max(largest, 1)
+    return largest
 
 
 #: A byte that is not valid UTF-8, as a surrogate escape.
@@ -199,12 +223,13 @@ class _Parser:
         self.depth = 0
         self.groups = 0
         self.flags = _Flags()
+        self.last_posix_end = pattern.rfind(":]")
 
     def parse(self) -> Node:
         stray = _NO_UTF8.search(self.text)
         if stray is not None:
             raise self._syntax_error("invalid UTF-8", stray.start())
-        node = self._parse_alternatives()
+        node = run_recursive(self._parse_alternatives())
         if self.at < len(self.text):
             raise self._syntax_error("unexpected )", 0)
         return node
@@ -214,14 +239,14 @@ class _Parser:
 
     # ---- structure ----
 
-    def _parse_alternatives(self) -> Node:
-        parts = [self._parse_sequence()]
+    def _parse_alternatives(self) -> Recursive[Node]:
+        parts = [(yield from self._parse_sequence())]
         while self.text.startswith("|", self.at):
             self.at += 1
-            parts.append(self._parse_sequence())
+            parts.append((yield from self._parse_sequence()))
         return Alternate(tuple(parts)) if parts[1:] else parts[0]
 
-    def _parse_sequence(self) -> Node:
+    def _parse_sequence(self) -> Recursive[Node]:
         parts: list[Node] = []
         repeated = -1  # start of the previous repetition, if it is directly before this position
         while self.at < len(self.text) and self.text[self.at] not in "|)":
@@ -229,7 +254,10 @@ class _Parser:
             bounds = self._bounds()
             if bounds is None:
                 repeated = -1
-                self._atom(parts)
+                if self.text[at] == "(":
+                    yield from self._parse_group(parts)
+                else:
+                    self._atom(parts)
                 continue
             lazy = self.flags.swap_greed
             if self.text.startswith("?", self.at):
@@ -239,20 +267,22 @@ class _Parser:
                 raise self._syntax_error("invalid nested repetition operator", repeated, self.at)
             if not parts:
                 raise self._syntax_error("missing argument to repetition operator", at, self.at)
-            least, most, counted = bounds
-            node = Repeat(parts.pop(), least, most, counted, lazy)
-            if counted and max(least, most) > 1 and _product(node) > REPEAT_MAX:
+            least, most = bounds
+            part = parts.pop()
+            times = max(least, most) if self.text[at] == "{" else 1
+            node = Repeat(part, least, most, times * _product(part), lazy)
+            if node.product > REPEAT_MAX:
                 raise self._syntax_error("invalid repeat count", at, self.at)
             parts.append(node)
             repeated = at
         return parts[0] if len(parts) == 1 else Concat(tuple(parts))
 
-    def _bounds(self) -> tuple[int, int, bool] | None:
+    def _bounds(self) -> tuple[int, int] | None:
         """Parse a repetition, if there is one here."""
         sign = self.text[self.at]
         if sign in "*+?":
             self.at += 1
-            return {"*": (0, -1, False), "+": (1, -1, False), "?": (0, 1, False)}[sign]
+            return {"*": (0, -1), "+": (1, -1), "?": (0, 1)}[sign]
         match = _COUNT.match(self.text, self.at) if sign == "{" else None
         if match is None:
             return None
@@ -267,14 +297,12 @@ class _Parser:
         most = least if match[2] is None else int(match[3]) if match[3] else -1
         if max(least, most) > REPEAT_MAX or 0 <= most < least:
             raise self._syntax_error("invalid repeat count", start, self.at)
-        return least, most, True
+        return least, most
 
     def _atom(self, parts: list[Node]) -> None:
-        """Parse the next element and add it to C{parts}."""
+        """Parse the next element, which is no group, and add it to C{parts}."""
         sign = self.text[self.at]
-        if sign == "(":
-            self._parse_group(parts)
-        elif sign == "[":
+        if sign == "[":
             parts.append(self._parse_class())
         elif sign == "\\":
             self._parse_escape(parts)
@@ -294,7 +322,7 @@ class _Parser:
     def _literal(self, letter: str) -> Chars:
         return Chars((ClassMembers(((letter, letter),)),), fold=self.flags.fold)
 
-    def _parse_group(self, parts: list[Node]) -> None:
+    def _parse_group(self, parts: list[Node]) -> Recursive[None]:
         start, outer, number = self.at, self.flags, 0
         if self.text.startswith("(?", start):
             named = next((sign for sign in ("(?P<", "(?<") if self.text.startswith(sign, start)), "")
@@ -309,7 +337,7 @@ class _Parser:
         self.depth += 1
         if self.depth > DEPTH_MAX:
             raise self._syntax_error("expression nests too deeply", 0)
-        inner = self._parse_alternatives()
+        inner = yield self._parse_alternatives()
         parts.append(CaptureGroup(inner, number) if number else inner)
         self.depth -= 1
         if self.at >= len(self.text):
@@ -431,11 +459,9 @@ class _Parser:
         return Chars(tuple(members), negated, self.flags.fold)
 
     def _parse_posix(self) -> ClassMembers | None:
-        if not self.text.startswith("[:", self.at):
+        if not self.text.startswith("[:", self.at) or self.last_posix_end < self.at + 2:
             return None
         end = self.text.find(":]", self.at + 2)
-        if end < 0:
-            return None
         match = _POSIX_CLASS.match(self.text, self.at)
         if match is None or match[2] not in _POSIX:
             raise self._syntax_error("invalid character class range", self.at, end + 2)

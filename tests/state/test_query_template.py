@@ -1,0 +1,103 @@
+"""Any template in the log is applied or refused, with little work and little of Python's stack."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator
+from io import BytesIO
+from random import Random
+from traceback import walk_stack
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import seeds, slow
+from tests.counting import at_most_lines
+from tests.state.driving import Driven
+from tests.state.random_templates import formula_of_height, pattern_of_height, random_name, random_template, template
+from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest
+from txconsul.records.command import Command
+
+
+@contextlib.contextmanager
+def little_stack() -> Iterator[None]:
+    """Leave about 100 frames to a block."""
+    limit = sys.getrecursionlimit()
+    sys.setrecursionlimit(len([*walk_stack(sys._getframe())]) + 100)
+    try:
+        yield
+    finally:
+        sys.setrecursionlimit(limit)
+
+
+class TemplateEntryTests(SynchronousTestCase):
+    """Entries with templates that no endpoint has checked."""
+
+    def setUp(self) -> None:
+        self.driven = Driven()
+
+    def apply(self, query: PreparedQuery) -> InvalidRequest | None:
+        """Apply an entry, and return its result."""
+        with little_stack():
+            return self.driven.apply(Command.PREPARED_QUERY, PreparedQueryRequest(op="create", query=query))
+
+    @slow
+    def test_random(self) -> None:
+        """Neither applying nor using a random template has an unexpected error, or takes long."""
+        for seed in seeds("templates", 200):
+            random = Random(seed)
+            for _ in range(20):
+                query = random_template(random)
+                try:
+                    with at_most_lines(3_000_000):
+                        self.apply(query)
+                    with little_stack(), contextlib.suppress(InvalidRequest):
+                        self.driven.store.prepared_queries.resolve(query.name + random_name(random), "")
+                except Exception as error:
+                    self.fail(f"seed {seed}: {error!r} for {query!r:.2000}")
+
+    def test_oddNumbers(self) -> None:
+        """A string that is no float is refused with Go's error."""
+        for text, reason in (
+            ("0x1p9999", "value out of range"),
+            ("0xp1", "invalid syntax"),
+            ("0x.p1", "invalid syntax"),
+            ("\u0131nf", "invalid syntax"),
+            ("1" * 200_000 + "x", "invalid syntax"),
+            ("0x" + "1" * 200_000, "invalid syntax"),
+        ):
+            refusal = self.apply(template("${name.full + 1.0}", name=text))
+            self.assertIn(f'strconv.ParseFloat: parsing "{text}": {reason}', str(refusal))
+
+    def test_beyondLimitsOfRequests(self) -> None:
+        """A template that is too long and too high for a request works, also after a snapshot."""
+        name = "a" * 20_000
+        self.assertIsNone(self.apply(template(formula_of_height(760), pattern_of_height(400), name)))
+        restored = Driven()
+        list(restored.machine.restore(BytesIO(b"".join(self.driven.machine.freeze()))))
+        service = restored.store.prepared_queries.resolve(name, "").service
+        self.assertEqual((service.service, service.tags), ("1", ("a,,",)))
+
+    def test_highPattern(self) -> None:
+        """A regular expression may have 1,000 levels, as in Go."""
+        self.assertIsNone(self.apply(template(regexp=pattern_of_height(1000))))
+        self.assertIn("nests too deeply", str(self.apply(template(regexp=pattern_of_height(1001)))))
+
+    def test_highUnusedPattern(self) -> None:
+        """A part that is repeated zero times may have any height, since 0.9.0 applies such an entry."""
+        self.assertIsNone(self.apply(template(regexp=f"({pattern_of_height(3000)}){{0}}")))
+
+    @slow
+    def test_widePatterns(self) -> None:
+        """The work grows with the sum of the lengths of the regular expression and the name, not with their product."""
+        size = 2000
+        for regexp in (
+            "[" + "a" * size + "]",
+            "(?i)[" + "".join([chr(0x4E00 + 2 * number) for number in range(size)]) + "]",
+            "[" + r"\W\pN" * size + "]",
+            "(" + "|" * size + ")x",
+            "(?:" + "b|" * size + "b)*?$",
+        ):
+            with at_most_lines(500 * size):
+                self.assertIsNone(self.apply(template(regexp=regexp, name="b" * size)))
