@@ -24,8 +24,6 @@ Change = tuple[Any, Any, Any, Any]
 Journal = list[Change]
 
 _NONE: dict[Any, None] = {}
-#: For up to this many names, searching a tuple is faster than creating a set.
-_FEW_NAMES = 8
 
 K_contra = TypeVar("K_contra", contravariant=True)
 R_contra = TypeVar("R_contra", contravariant=True)
@@ -61,7 +59,7 @@ class Index(Generic[K, R]):
     """
     A secondary index: name -> rows.
 
-    @param names: C{(key, row) -> names}; none for a row that is not in the index.
+    @param names: C{(key, row) -> names}; none for a row that is not in the index. A name may be repeated.
     """
 
     __slots__ = ("_names", "_rows")
@@ -120,7 +118,7 @@ class Index(Generic[K, R]):
         """Handle the change of a row."""
         rows = self._rows
         if after is None:
-            for name in self._names(key, before):  # type: ignore[arg-type]
+            for name in {*self._names(key, before)}:  # type: ignore[arg-type]
                 keys_of_name = rows[name]
                 del keys_of_name[key]
                 if not keys_of_name:
@@ -133,16 +131,13 @@ class Index(Generic[K, R]):
         old, new = self._names(key, before), self._names(key, after)
         if old == new:
             return
-        old_names, new_names = (set(old), set(new)) if len(old) + len(new) > _FEW_NAMES else (old, new)
-        for name in old:
-            if name not in new_names:
-                keys_of_name = rows[name]
-                del keys_of_name[key]
-                if not keys_of_name:
-                    del rows[name]
+        for name in {*old} - {*new}:
+            keys_of_name = rows[name]
+            del keys_of_name[key]
+            if not keys_of_name:
+                del rows[name]
         for name in new:
-            if name not in old_names:
-                rows.setdefault(name, {})[key] = None
+            rows.setdefault(name, {})[key] = None
 
 
 class Table(Generic[K, R]):
