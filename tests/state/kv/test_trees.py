@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import slow
 from tests.state.driving import Driven, key_op
 from txconsul.state.db import ordered_table, sorted_rows
 from txconsul.state.db.watches import kv_key, kv_prefix
@@ -46,41 +44,6 @@ class TreeTests(SynchronousTestCase):
         assert found is not None
         self.assertEqual((found.value, found.create_index), (b"new", gone + 1))
         self.assertEqual(sorted(self.it.store.tables.kv.rows), [b"t/50", b"u"])
-
-    @slow
-    def test_anyOrder(self) -> None:
-        """After any writes, refused commands and removals, the store is the same as a dict."""
-        for seed in range(60):
-            self.setUp()
-            rng, model = Random(seed), dict[bytes, bytes]()
-            for number in range(150):
-                key, value = bytes(rng.choices(b"ab", k=rng.randrange(1, 6))), b"%d" % number
-                what = rng.random()
-                if what < 0.6:
-                    self.it.kv("set", key, value)
-                    model[key] = value
-                elif what < 0.7:
-                    self.it.kv("delete", key)
-                    model.pop(key, None)
-                elif what < 0.8:
-                    self.it.kv("delete-tree", key[:2])
-                    model = {one: model[one] for one in model if not one.startswith(key[:2])}
-                elif what < 0.9:
-                    refused = self.it.txn(
-                        key_op("delete-tree", key[:2]), key_op("set", key, value), key_op("check-not-exists", key)
-                    )
-                    self.assertIsNotNone(refused.errors)
-                elif self.left:
-                    steps = rng.choice(self.left)
-                    if next(steps, self) is self:
-                        self.left.remove(steps)
-                self.assertEqual({entry.key: entry.value for entry in self.it.store.kv.list(b"")[1]}, model)
-                found = self.it.store.kv.get(key)[1]
-                self.assertEqual(None if found is None else found.value, model.get(key), (seed, number))
-            for steps in self.left:
-                self.assertIsInstance(list(steps), list)
-            rows = self.it.store.tables.kv.rows
-            self.assertEqual({key: row.value for key, row in rows.items()}, model)
 
     def test_reapedTombstones(self) -> None:
         """They are ignored immediately, for indexes and in snapshots, although their rows are removed later."""

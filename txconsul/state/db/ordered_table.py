@@ -148,12 +148,12 @@ class OrderedTable(Table[bytes, R]):
         return self.ordered.get(key) if self._settling else self._parts[hash(key) & LAST_PART].get(key)
 
     def fill(self, key: bytes, row: R) -> None:
-        """Insert a new row without secondary indexes and journal, because a restore has millions of them."""
+        """Write a row without secondary indexes and journal. A restore has millions of them."""
         self._parts[hash(key) & LAST_PART][key] = row
         self.ordered.put(key, row)
 
     def drop(self, key: bytes) -> None:
-        """Delete a row that no longer counts, without secondary indexes and journal."""
+        """Delete a row, if there is one, without secondary indexes and journal."""
         self._parts[hash(key) & LAST_PART].pop(key, None)
         self.ordered.discard(key)
 
@@ -175,11 +175,12 @@ class OrderedTable(Table[bytes, R]):
         self._journal.append((self, key, before, None))
 
     def undo(self, key: bytes, before: R | None, after: R | None) -> None:
-        super().undo(key, before, after)
         if before is None:
-            self.ordered.discard(key)
+            self.drop(key)
         else:
-            self.ordered.put(key, before)
+            self.fill(key, before)
+        for index in self._indexes:
+            index.move(key, after, before)
 
     def remove_prefix(self, prefix: bytes) -> bool:
         """
@@ -192,29 +193,28 @@ class OrderedTable(Table[bytes, R]):
             return False
         named = [index.drop(prefix) for index in self._own_indexes()]
         self._journal.append((Tree(self, removed, named), prefix, None, None))
-        self._settle(removed)
+        self._settling += 1
+        if len(removed) > ROWS_AT_ONCE:
+            self.leftovers.append(chain(self._settle_steps(removed), removed.clear_in_steps()))
+        else:
+            finish(self._settle_steps(removed))
         return True
 
     def put_back(self, tree: Tree[R]) -> None:
-        """Undo L{remove_prefix}."""
+        """Undo L{remove_prefix}, before its C{leftovers} have started. These then settle the restored rows."""
         self.ordered.put_back(tree.rows)
         for index, named in zip(self._own_indexes(), tree.named, strict=True):
             index.put_back(named)
-        self._settle(tree.rows)
+        if len(tree.rows) <= ROWS_AT_ONCE:
+            self._settling += 1
+            finish(self._settle_steps(tree.rows))
 
     def _own_indexes(self) -> list[Index[bytes, R]]:
         """The secondary indexes."""
         return [index for index in self._indexes if isinstance(index, Index)]
 
-    def _settle(self, moved: Range[R]) -> None:
-        """Update C{rows} from C{ordered} for these keys."""
-        self._settling += 1
-        if len(moved) > ROWS_AT_ONCE:
-            self.leftovers.append(chain(self._settle_steps(moved), moved.clear_in_steps()))
-        else:
-            finish(self._settle_steps(moved))
-
     def _settle_steps(self, moved: Range[R]) -> Steps[None]:
+        """Update C{rows} from C{ordered} for these keys. The caller has counted these steps in C{_settling}."""
         rows, ordered = self.rows, self.ordered
         followers = [follower for follower in self._indexes if isinstance(follower, TreeFollower)]
         for keys, changed in moved.parts():
