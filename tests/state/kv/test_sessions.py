@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.state.driving import Driven
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheckDefinition
 from txconsul.records.kv.sessions import LOCK_DELAY_MAX, ServiceCheck
+from txconsul.state.db.table import Index
 from txconsul.state.db.watches import kv_key, node_sessions, session
 
 ID = "11111111-aaaa-4aaa-8aaa-000000000001"
@@ -134,3 +136,34 @@ class SessionTests(SynchronousTestCase):
         check = self.it.store.catalog.check("n1", "follows")
         assert check is not None
         self.assertEqual((check.status, check.output), ("critical", f"Session '{ID}' is invalid"))
+
+    def follow(self, check: str, session_name: str) -> None:
+        """Register a check of the type session."""
+        self.it.check("n1", check, type="session", definition=HealthCheckDefinition(session_name=session_name))
+
+    @slow
+    def test_longChain(self) -> None:
+        """A chain of sessions and their checks ends with its first one, also if it is longer than Python's stack."""
+        for number in range(1200):
+            self.follow(f"c{number}", f"s{number}")
+            self.it.session(f"id{number}", name=f"s{number}", node_checks=(f"c{max(0, number - 1)}",))
+        self.it.destroy("id0")
+        self.assertEqual(self.it.store.sessions.list()[1], [])
+
+    def test_orderOfChain(self) -> None:
+        """A check is written after the sessions that it ends, as in Consul. So it names the first session."""
+        self.follow("c", "s")
+        for id in "abc":
+            self.it.session(id, name="s", node_checks=("c",))
+        self.it.destroy("b")
+        self.assertEqual(self.it.store.catalog.check("n1", "c").output, "Session 'b' is invalid")
+
+    def test_manyOfOneCheck(self) -> None:
+        """The sessions of a check are listed once, although each of them makes it fail."""
+        self.follow("c", "s")
+        for number in range(50):
+            self.it.session(f"id{number}", name="s", node_checks=("c",))
+        names, keys = [], Index.keys
+        self.patch(Index, "keys", lambda index, name: names.append(name) or keys(index, name))
+        self.it.destroy("id0")
+        self.assertEqual((self.it.store.sessions.list()[1], names.count(("n1", "c"))), ([], 1))

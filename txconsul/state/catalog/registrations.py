@@ -15,7 +15,7 @@ its previous instance changes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import partial
 
 from msgspec.structs import replace
@@ -108,7 +108,7 @@ class CatalogWriter:
         self._tables = tables
         self._sessions = sessions
         self._virtual_ips = virtual_ips
-        sessions.write_check = partial(self.ensure_check, preserve=True)
+        sessions.write_check = partial(self._write_check, preserve=True)
 
     def register(self, index: int, request: RegisterRequest) -> None:
         """
@@ -361,12 +361,21 @@ class CatalogWriter:
 
     # ---- checks ----
 
-    def ensure_check(self, index: int, check: HealthCheck, *, preserve: bool = False) -> None:
+    def ensure_check(self, index: int, check: HealthCheck) -> None:
         """
         Insert or update a check. If it is critical, the sessions that depend on it are invalidated.
 
-        @param preserve: keep the present modify index (for a check that follows its session).
         @raise InvalidRequest: it has no id, or its node or service does not exist. Nothing was written.
+        """
+        for key in self._write_check(index, check):
+            for session in self._sessions.of_check(*key):
+                self._sessions.destroy(index, session.id)
+
+    def _write_check(self, index: int, check: HealthCheck, *, preserve: bool = False) -> Iterator[Pair]:
+        """
+        Write a check. If it is critical, first yield its key: the caller then invalidates its sessions.
+
+        @param preserve: keep the present modify index (for a check that follows its session).
         """
         tables = self._tables
         key = (check.node.lower(), check.check_id.lower())
@@ -399,8 +408,7 @@ class CatalogWriter:
             if present is not None and present.service_id.lower() != check.service_id.lower():
                 self._on_check_moved(index, present)
         if check.status == CRITICAL:
-            for session in self._sessions.of_check(*key):
-                self._sessions.destroy(index, session.id)
+            yield key
         if not modified:
             return
         if not preserve:

@@ -10,7 +10,7 @@ Source: Consul's documentation of sessions.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -20,7 +20,7 @@ from txconsul.records.kv.sessions import LOCK_DELAY_MAX, Session
 from txconsul.state.kv.keys import KVStore
 from txconsul.state.prepared_queries import PreparedQueries
 from txconsul.state.schema.names import SESSION_CHECK
-from txconsul.state.schema.tables import NAMELESS_CHECK, Tables, session_check_ids
+from txconsul.state.schema.tables import NAMELESS_CHECK, Pair, Tables, session_check_ids
 
 #: The behaviors for a session's keys.
 RELEASE = "release"
@@ -33,10 +33,11 @@ class SessionStore:
     """
     Reads and writes sessions.
 
-    @ivar write_check: set by the catalog, because sessions and checks change each other.
+    @ivar write_check: set by the catalog, because sessions and checks change each other. If the check is critical, it
+        yields the check's key, so that the sessions of the check end before it is written.
     """
 
-    write_check: Callable[[int, HealthCheck], object]
+    write_check: Callable[[int, HealthCheck], Iterator[Pair]]
 
     def __init__(self, tables: Tables, kv: KVStore, prepared_queries: PreparedQueries) -> None:
         self._tables = tables
@@ -101,11 +102,31 @@ class SessionStore:
         session = msgspec.structs.replace(session, behavior=behavior, create_index=index, modify_index=index)
         tables.sessions.put(session.id.lower(), session)
         tables.indexes.put("sessions", index)
-        self._update_checks(index, session, PASSING, f"Session '{session.id}' in force")
+        for _ in self._update_checks(index, session, PASSING, f"Session '{session.id}' in force"):
+            pass  # a passing check ends no session
         return session.id
 
     def destroy(self, index: int, id: str) -> None:
-        """Destroy a session, if it exists, and release or delete its keys."""
+        """
+        Destroy a session, if it exists, and release or delete its keys.
+
+        The checks that follow the session become critical, which ends their own sessions, depth first. Such a chain can
+        have any length, so it does not use Python's stack.
+        """
+        dependents: dict[Pair, Iterator[str]] = {}
+        unfinished = [self._destroy_one(index, id, dependents)]
+        while unfinished:
+            if (dependent := next(unfinished[-1], None)) is None:
+                unfinished.pop()
+            else:
+                unfinished.append(self._destroy_one(index, dependent, dependents))
+
+    def _destroy_one(self, index: int, id: str, dependents: dict[Pair, Iterator[str]]) -> Iterator[str]:
+        """
+        Destroy one session, and yield the IDs of those that must end before this continues.
+
+        @param dependents: the remaining sessions of each check that has failed. Thousands can make the same one fail.
+        """
         session = self._tables.sessions.rows.get(id.lower())
         if session is None:
             return
@@ -122,7 +143,10 @@ class SessionStore:
         if delay > 0:
             self._tables.lock_delays.extend([(key, delay) for key in keys])
         self._prepared_queries.delete_of_session(index, id)
-        self._update_checks(index, session, CRITICAL, f"Session '{session.id}' is invalid")
+        for check in self._update_checks(index, session, CRITICAL, f"Session '{session.id}' is invalid"):
+            if check not in dependents:
+                dependents[check] = iter(self._tables.sessions_by_check.keys(check))
+            yield from dependents[check]
 
     def forget(self, index: int, session: Session) -> None:
         """Delete only the session (the session verb of a transaction); its keys do not change."""
@@ -131,9 +155,9 @@ class SessionStore:
             tables.sessions.remove(session.id.lower())
         tables.indexes.put("sessions", index)
 
-    def _update_checks(self, index: int, session: Session, status: str, output: str) -> None:
-        """Update the checks of the type session that have the session's name."""
+    def _update_checks(self, index: int, session: Session, status: str, output: str) -> Iterator[Pair]:
+        """Update the checks of the type session that have the session's name. It yields what C{write_check} does."""
         tables = self._tables
         for key in tables.checks_by_session_name.keys((session.node.lower(), session.name)):
             changed = msgspec.structs.replace(tables.checks.rows[key], status=status, output=output)
-            self.write_check(index, changed)
+            yield from self.write_check(index, changed)
