@@ -11,12 +11,13 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.records.ordering import in_order
 from tests.state.driving import Driven, rows
 from tests.state.every_kind import ID, full, restored
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import encode, pack, stream
+from txconsul.codec.limits import VALUES_MAX
 from txconsul.errors import Corrupt
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.records.catalog.services import NodeService, ServicePort
@@ -28,6 +29,22 @@ from txconsul.state.snapshot import ORDER, PIECE_BYTES, PRESERVED
 
 class RoundTripTests(SynchronousTestCase):
     """A snapshot can be restored completely."""
+
+    @slow
+    def test_longestList(self) -> None:
+        """A list with as many values as a request may have is restored."""
+        it = Driven()
+        it.register("n1", service=NodeService(id="web", service="web", tags=("a",) * VALUES_MAX))
+        machine = restored(b"".join(it.machine.freeze()))
+        self.assertEqual(len(machine.store.catalog.service("n1", "web").tags), VALUES_MAX)
+
+    def test_highestLockIndex(self) -> None:
+        """A lock raises each lock index to one that a snapshot can store."""
+        for before, after in ((-2, -1), (2**64 - 2, 2**64 - 1), (2**64 - 1, 0)):
+            it = full()
+            it.kv("set", b"new", lock_index=before)
+            it.kv("lock", b"new", session=ID)
+            self.assertEqual(restored(b"".join(it.machine.freeze())).store.kv.get(b"new")[1].lock_index, after)
 
     def test_everyKind(self) -> None:
         """A restored state has the same rows, indexes and order, and gives the same snapshot."""

@@ -19,6 +19,7 @@ from typing import Any, Generic, NoReturn, TypeVar
 
 import msgpack
 
+from txconsul.codec.limits import VALUES_MAX
 from txconsul.errors import Corrupt, error_text
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
@@ -30,9 +31,6 @@ U = TypeVar("U")
 #: The largest message. Consul's own limit for a Raft entry is far below it. It limits the memory that a wrong length
 #: can request.
 MESSAGE_BYTES_MAX = 512 * 1024 * 1024
-#: The longest list in a stream. The unpacker allocates memory for the announced length. Stored records have far fewer
-#: elements.
-_STREAM_LIST_MAX = 1 << 17
 #: The deepest nesting in a value without a declared type; far below what Python's stack allows.
 DEPTH_MAX = 200
 
@@ -142,7 +140,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
         strict_map_key=False,
         read_size=1 << 18,
         max_buffer_size=MESSAGE_BYTES_MAX,
-        max_array_len=_STREAM_LIST_MAX,
+        max_array_len=VALUES_MAX,  # it allocates memory for the announced length
     )
     while True:
         start = unpacker.tell()

@@ -24,6 +24,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import astuple
 
+from txconsul.codec.limits import VALUES_MAX
 from txconsul.errors import BadRequest
 from txconsul.language.duration import BadDuration, check_nanoseconds, format_duration, parse_duration
 from txconsul.language.go.time import BadTime, format_time, parse_time
@@ -257,9 +258,6 @@ def _replace_invalid_utf8(value: object) -> object:
 # ---- decoding ----
 
 
-#: The most values in a document. Each may take two bytes there, a hundred times that in memory, and some microseconds
-#: to check. This is enough for a config entry with a hundred thousand intentions.
-VALUES_MAX = 500_000
 _NO_SIGNS = bytes(set(range(256)) - set(b',{["'))
 
 

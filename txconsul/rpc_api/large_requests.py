@@ -12,6 +12,7 @@ from typing import NamedTuple
 import msgpack
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, unpack, unpack_first
+from txconsul.codec.limits import VALUES_MAX
 from txconsul.errors import error_text
 from txconsul.rpc_api.bodies import TYPED_MARK, RequestForm
 from txconsul.rpc_api.config_entry_bodies import CHANGE
@@ -33,7 +34,7 @@ SMALL_VALUES_BYTES_MAX = 1 << 20
 #: The same for a transaction that only reads. It may have as many keys as any agent's C{limits.txn_max_ops} allows.
 SMALL_TXN_READ = BodySize(values=18_000, containers=3200)
 #: The limit of large bodies.
-LARGE = BodySize(values=500_000, containers=50_000)
+LARGE = BodySize(values=VALUES_MAX, containers=50_000)
 #: Above L{LARGE}, or above so many items in one list or map, a body needs the permission to write one of these. No HTTP
 #: request of another token leads to more.
 ITEMS_MAX = 50_000

@@ -40,6 +40,8 @@ Keys = list[bytes]
 LIST_ROWS_MAX = 500
 #: The most bytes of replaced or deleted values that a long list may keep in memory while it is read.
 REPLACED_BYTES_MAX = 256 << 20
+#: A request can set the lock index. After the highest number that a snapshot can store, it starts again, as in Consul.
+_LOCK_INDEX_MAX = 2**64 - 1
 
 
 class KeyNames:
@@ -260,7 +262,7 @@ class KVStore:
         elif existing.session:
             return None
         else:
-            acquired = existing.lock_index + 1
+            acquired = 0 if existing.lock_index == _LOCK_INDEX_MAX else existing.lock_index + 1
         return self.set(index, replace(entry, lock_index=acquired, session=holder), update_session=True)
 
     def unlock(self, index: int, entry: DirEntry) -> DirEntry | None:
