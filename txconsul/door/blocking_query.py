@@ -22,7 +22,6 @@ from txconsul.door.cached_reads import Views
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_watches import TokenWatches
-from txconsul.errors import RequestRefused, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.records.query import ITSELF, ReadRequest
 from txconsul.state.db.watches import Wait
@@ -214,25 +213,23 @@ class BlockingQuery:
         try:
             authorizer = server.authorize(self._context, self._endpoint.checks_token)
             result = self._views.read(self._endpoint, self._request, authorizer)
+            if not isinstance(result, tuple):
+                self._await_read(result, force)
+            elif force or self._is_new(result):
+                self._respond(result)
+            else:
+                self._start_watch()
         except TokenUnresolved as error:
             error.known.addCallbacks(lambda _: self._read(force), self._fail)
-            return
-        except TxconsulError as error:
+        except Exception as error:  # also a bug: the write that has woken this query must not get it
             self._fail(error)
-            return
-        if not isinstance(result, tuple):
-            self._await_read(result, force)
-        elif force or self._is_new(result):
-            self._respond(result)
-        else:
-            self._start_watch()
 
     def _await_read(self, reading: Deferred[ReadResult], force: bool) -> None:
         """Wait for a read that runs in steps, and watch for changes meanwhile."""
         self._reading = reading
         if self._watch is None:
             self._start_watch()
-        reading.addCallbacks(self._on_result, self._fail, callbackArgs=(force,))
+        reading.addCallback(self._on_result, force).addErrback(self._fail)
 
     def _on_result(self, result: ReadResult, force: bool) -> None:
         self._reading = None
@@ -272,7 +269,7 @@ class BlockingQuery:
         if not self.done.called:
             self.done.callback(self._server.read_response(*result))
 
-    def _fail(self, reason: Failure | TxconsulError) -> None:
+    def _fail(self, reason: Failure | Exception) -> None:
         self._cancel_watch()
         self._stop_waiting()
         if not self.done.called:
@@ -333,7 +330,7 @@ class AgentQuery(Generic[R]):
             return
         try:
             response = self._read()
-        except RequestRefused as error:
+        except Exception as error:
             self._stop_waiting()
             self.done.errback(error)
         else:

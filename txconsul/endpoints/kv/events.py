@@ -115,7 +115,7 @@ class _Poll:
     def _on_events(self, group: PrefixReaders) -> None:
         try:
             response = self._read(group)
-        except TxconsulError as error:
+        except Exception as error:  # also a bug: the write that has woken this query must not get it
             self._stop_waiting()
             self.done.errback(error)
             return
