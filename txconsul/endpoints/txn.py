@@ -22,6 +22,7 @@ from txconsul.endpoints.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.endpoints.mesh import envoy_customizations
 from txconsul.errors import RequestRefused
 from txconsul.language.go.quote import quote
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.txn import (
     TxnCheckOp,
@@ -86,7 +87,7 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
         return TxnOp(
             service=_prepare_service(store, op.service, authorizer, _write_permissions(write_context))
             if changes
-            else op.service
+            else _prepare_service_read(op.service)
         )
     if op.check is not None:
         changes = _is_write_verb("check", op.check.verb)
@@ -131,6 +132,11 @@ def _authorize_node(op: TxnNodeOp, permissions: WritePermissions) -> None:
         permissions.require_node(op.node.node)
     else:
         permissions.require_node_update(op.node)
+
+
+def _prepare_service_read(op: TxnServiceOp) -> TxnServiceOp:
+    """Keep only what names the instance. The rest is not validated, and other servers might fail to decode it."""
+    return msgspec.structs.replace(op, service=NodeService(id=op.service.id, peer_name=op.service.peer_name))
 
 
 def _prepare_service(
