@@ -8,7 +8,8 @@ The recorded releases. Each has a folder in C{data}, named by its version:
   - C{secured.tar.gz}, since 0.3.0: the data directories of a secured server and of its client agent.
 
 C{0.1.0-c158538} is of an earlier commit with the version 0.1.0. C{killed-0.1.0.tar.gz} is the data directory of a
-killed server, with its responses in C{answers.json}.
+killed server, with its responses in C{answers.json}. C{stopped-0.9.0.tar.gz} has directories of servers that one
+request had stopped; see L{tests.released.test_stopped}.
 
 From 21 December 2034, the plain server replaces the recorded root of its mesh, so that its responses differ. The roots
 of the secured agents and the states of the TTL checks end in December 2036.
