@@ -10,6 +10,7 @@ async def main(reactor, client, name="worker"):
     async def lead(lock):
         print(f"{name} is the leader")
         while True:
+            lock.check()
             try:
                 apples = await client.kv.get("shop/apples")
                 if apples is None or apples.text == "0":

@@ -140,6 +140,7 @@ class BaseClient(Part[Mode]):
         lock_delay: float | None = None,
         wait: float | None = None,
         like_command: bool = False,
+        hold_for_ttl: bool = False,
     ) -> Lock[Mode]:
         """
         A lock, for C{async with} or C{with}. Others that use Consul's Go library or its convention can compete for it.
@@ -147,16 +148,18 @@ class BaseClient(Part[Mode]):
         @param key: of the key-value store. It must not exist, or be a lock.
         @param value: for others to read, such as the holder's name.
         @param ttl: seconds after which the lock is lost without contact to the servers; Consul allows 10 to 86400.
-        @param lock_delay: seconds until others can acquire the lock after it was lost; by default C{ttl}, so that a
-            holder without contact gives up first.
+        @param lock_delay: seconds until others can acquire the lock after it was lost; by default C{ttl}, but at most
+            60. With the default, a holder without contact gives up within that delay, even if C{ttl} is longer.
         @param wait: seconds after which to give up, with L{NotAcquired<txconsul.client.errors.NotAcquired>}; with 0, if
             the lock is not free now. By default it waits without end, but not for the first response of an agent.
         @param like_command: hold C{KEY/.lock}, as C{txconsul lock KEY} and C{consul lock KEY} do. Only then do this
             lock and those commands exclude each other.
+        @param hold_for_ttl: hold the lock without contact for the whole C{ttl}, even above 60 seconds. If the session
+            is destroyed or its node is removed meanwhile, the lock can have two holders.
         """
         key = command_key(key) if like_command else key
         data = value.encode() if isinstance(value, str) else value
-        return Lock(self._connection, key, data, ttl=ttl, lock_delay=lock_delay, wait=wait)
+        return Lock(self._connection, key, data, ttl=ttl, lock_delay=lock_delay, wait=wait, hold_for_ttl=hold_for_ttl)
 
     @checked
     def semaphore(
@@ -173,13 +176,15 @@ class BaseClient(Part[Mode]):
         return Semaphore(self._connection, prefix, limit, data, ttl=ttl, wait=wait)
 
     @checked
-    def election(self, key: str, value: str | bytes = b"", *, ttl: float = TTL) -> Election[Mode]:
+    def election(
+        self, key: str, value: str | bytes = b"", *, ttl: float = TTL, hold_for_ttl: bool = False
+    ) -> Election[Mode]:
         """
         A candidate for leadership. All candidates use the same key; see L{lock} for the parameters.
 
         @param value: identifies this candidate, such as its address.
         """
-        return Election(self._connection, self.lock(key, value, ttl=ttl))
+        return Election(self._connection, self.lock(key, value, ttl=ttl, hold_for_ttl=hold_for_ttl))
 
 
 class Client(BaseClient[Asynchronous]):

@@ -21,7 +21,7 @@ from txconsul.client.errors import ClientError, LockConflict, LockLost, NotAcqui
 from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import Entry, entries_of
 from txconsul.client.operations import Mode, operation
-from txconsul.client.runtime.tasks import Future, Task
+from txconsul.client.runtime.tasks import Function, Future, Task
 from txconsul.client.sessions import FORBIDDEN, RELEASE, RenewedSession, session_fields
 from txconsul.codec.apipath import key_path
 
@@ -29,6 +29,8 @@ from txconsul.codec.apipath import key_path
 RETRY_SECONDS = 1.0
 #: The longest lock delay that Consul accepts, in seconds.
 LOCK_DELAY_MAX = 60.0
+#: Seconds for which a body may go on after the loss of its lock before a warning is logged.
+LATE_BODY_SECONDS = 5.0
 #: The C{Flags} that mark a key as a lock.
 MUTEX_FLAGS = 0x2DDCCBC058A50C18
 
@@ -41,6 +43,7 @@ class Lock(Block[Mode]):
 
     If the lock is lost, the body of C{async with} is cancelled, and L{LockLost} is raised at its end. The body of
     the blocking client's C{with} cannot be cancelled: it calls L{check} or L{wait_lost} between its steps.
+    So does a loop with C{except Exception} in Twisted, since that catches the cancellation.
 
     Entering raises L{NotAcquired} if the time is over, and another L{ClientError} if there is no agent, the token has
     no permission, the key is not a lock, or another task has entered this object.
@@ -64,6 +67,7 @@ class Lock(Block[Mode]):
         ttl: float,
         lock_delay: float | None,
         wait: float | None,
+        hold_for_ttl: bool = False,
     ) -> None:
         self.key = key.removeprefix("/")
         self.fencing_token = 0
@@ -72,14 +76,20 @@ class Lock(Block[Mode]):
         self._first_value = self._value = value
         self._ttl = ttl
         self._lock_delay = min(ttl, LOCK_DELAY_MAX) if lock_delay is None else lock_delay
-        # A holder with a hanging agent gives up after the TTL. If the lock delay cannot be as long, the session must
-        # not end earlier, with the node's check.
+        # A session can end at any moment, for example with the removal of its node. Only the lock delay then keeps the
+        # next holder waiting, so one without contact must give up within that time.
+        self._trusted_seconds = self._lock_delay if lock_delay is None and not hold_for_ttl else ttl
+        # A session that was given up early would block the key until the servers end it, after twice its TTL.
+        self._end_retry_seconds = 2 * ttl if self._trusted_seconds < ttl else 0
+        # With hold_for_ttl, a holder with a hanging agent gives up only after the TTL. If the lock delay cannot be as
+        # long, the session must not end earlier, with the node's check.
         self._ends_with_node = lock_delay is not None or ttl <= LOCK_DELAY_MAX
         self._wait = wait
         self._obstacle = "no response from the agent"
         self._session: RenewedSession | None = None
         self._watching: Task[None] | None = None
         self._ended: Future[None] | None = None
+        self._cancel_warning: Function | None = None
 
     @property
     def is_held(self) -> bool:
@@ -155,13 +165,21 @@ class Lock(Block[Mode]):
         if self._ended is not None:
             _log.warning("lock %s is lost: %s", self.key, cause)
             self._ended.set_result(None)
+            self._cancel_warning = self._connection.runtime.call_later(LATE_BODY_SECONDS, self._warn_of_late_body)
             self._cancel_body()
+
+    def _warn_of_late_body(self) -> None:
+        """Log that the body still runs. Cancelling it again could cut its C{finally} clause short."""
+        text = "lock %s was lost %g s ago, but its body still runs: call lock.check() in loops, outside of try"
+        _log.warning(text, self.key, LATE_BODY_SECONDS)
 
     # ---- acquire ----
 
     async def _open(self) -> None:
         runtime = self._connection.runtime
-        self._session = self._watching = self._ended = None  # after a fork, they are the parent's
+        self._session = self._watching = self._ended = self._cancel_warning = (
+            None  # after a fork, they are the parent's
+        )
         self.fencing_token, self._value = 0, self._first_value
         try:
             with runtime.timeout(self._wait or None):
@@ -188,7 +206,7 @@ class Lock(Block[Mode]):
         is_first, with_node = True, self._ends_with_node and not self._connection.has_failover
         fields = session_fields(self._session_name, self._ttl, self._lock_delay, self._behavior, with_node=with_node)
         while True:
-            self._session = session = RenewedSession(self._connection, self._ttl, self._on_loss)
+            self._session = session = RenewedSession(self._connection, self._trusted_seconds, self._on_loss)
             try:
                 await session.open(fields)
             except ClientError as error:
@@ -201,7 +219,7 @@ class Lock(Block[Mode]):
             if token and session.seconds_left:  # servers keep a session for longer than this client trusts it
                 self.fencing_token = token
                 return session
-            self._connection.clean_up(session.end(self._release))
+            self._connection.clean_up(session.end(self._release, self._end_retry_seconds))
 
     async def _acquire_when_free(self, session: RenewedSession) -> int:
         """
@@ -291,7 +309,7 @@ class Lock(Block[Mode]):
         return cause
 
     def _gives_up(self, error: ClientError, failures: int) -> bool:
-        """Whether the lock counts as lost after so many failed reads in a row. No: the session's TTL decides that."""
+        """Whether the lock counts as lost after so many failed reads in a row. No: the renewals decide that."""
         return False
 
     async def _read_loss(self, session: str, index: int) -> tuple[str, int]:
@@ -317,14 +335,16 @@ class Lock(Block[Mode]):
 
     async def _close(self) -> None:
         session, watching, ended = self._session, self._watching, self._ended
-        self._session = self._watching = self._ended = None
+        if self._cancel_warning is not None:
+            self._cancel_warning()
+        self._session = self._watching = self._ended = self._cancel_warning = None
         self.fencing_token = 0
         if watching is not None:
             watching.cancel()
         if ended is not None:
             ended.set_result(None)
         if session is not None:
-            await session.end(self._release)
+            await session.end(self._release, self._end_retry_seconds)
 
     async def _release(self, session: RenewedSession) -> None:
         """Release the lock. This changes nothing if the session does not hold it."""

@@ -17,10 +17,13 @@ from txconsul.codec.apipath import api_path
 RELEASE, DELETE = "release", "delete"
 FORBIDDEN, _GONE = 403, 404
 
+#: Seconds between two attempts to end a session.
+_END_RETRY_SECONDS = 5.0
 #: Why a session expires if no request has failed.
 _PAUSED = "this process was paused"
 
 T = TypeVar("T")
+_Release = Callable[["RenewedSession"], Awaitable[None]]
 _log = logging.getLogger(__name__)
 
 
@@ -110,7 +113,12 @@ class RenewedSession:
     """
 
     def __init__(self, connection: Connection, ttl: float, on_loss: Callable[[str], object]) -> None:
-        """@param on_loss: called once with the cause, if the session is lost."""
+        """
+        Prepare a session, which L{open} creates.
+
+        @param ttl: seconds without a renewal after which it counts as lost; at most the TTL that the servers get.
+        @param on_loss: called once with the cause, if the session is lost.
+        """
         self.id = ""
         self.loss = ""
         self._connection = connection
@@ -147,26 +155,44 @@ class RenewedSession:
         self._writing = writing = self._connection.runtime.spawn(request)
         return await writing
 
-    async def end(self, release: Callable[[RenewedSession], Awaitable[None]] | None = None) -> None:
+    async def end(self, release: _Release | None = None, retry_seconds: float = 0) -> None:
         """
         End the session. If that fails, it ends after its TTL.
 
         @param release: called before, if there was a L{write}. Without it, the end would start a lock delay.
+        @param retry_seconds: how long to try again in the background during an outage, unless the client is closed.
         """
+        connection, times_closed = self._connection, self._connection.times_closed
         self.close()
         if self._writing is not None:
             await self._writing.wait()
         try:
-            try:
-                if self._has_written and release is not None:
-                    await release(self)
-            except Refused as error:
-                if error.status != FORBIDDEN:  # then the token could not acquire anything either
-                    raise
-            if self.id:
-                await destroy(self._connection, self.id)
+            await self._end_once(release)
         except ClientError as error:
             _log.warning("session %s was not ended: %s", self.id, error)
+            if retry_seconds and connection.times_closed == times_closed:
+                connection.runtime.spawn(connection.until_closed(self._retry_end(release, retry_seconds)))
+
+    async def _end_once(self, release: _Release | None) -> None:
+        try:
+            if self._has_written and release is not None:
+                await release(self)
+        except Refused as error:
+            if error.status != FORBIDDEN:  # then the token could not acquire anything either
+                raise
+        if self.id:
+            await destroy(self._connection, self.id)
+
+    async def _retry_end(self, release: _Release | None, seconds: float) -> None:
+        deadline = self._connection.seconds() + seconds
+        while self._connection.seconds() < deadline:
+            await self._connection.sleep(_END_RETRY_SECONDS)
+            try:
+                await self._end_once(release)
+                return
+            except ClientError as error:
+                if not error.is_temporary:
+                    return
 
     def close(self) -> None:
         """Stop renewing the session."""
