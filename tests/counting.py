@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from math import inf
+from traceback import walk_stack
 
 
 class LineCounter:
@@ -55,3 +56,14 @@ class LineCounter:
 def at_most_lines(limit: int):
     """Return a context manager that fails if its block runs more lines than this."""
     return LineCounter().counting(limit)
+
+
+@contextmanager
+def little_stack() -> Iterator[None]:
+    """Leave about 100 frames of Python's stack to a block."""
+    limit = sys.getrecursionlimit()
+    sys.setrecursionlimit(len([*walk_stack(sys._getframe())]) + 100)
+    try:
+        yield
+    finally:
+        sys.setrecursionlimit(limit)

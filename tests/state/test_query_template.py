@@ -3,32 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-import sys
-from collections.abc import Iterator
 from io import BytesIO
 from random import Random
-from traceback import walk_stack
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, slow
-from tests.counting import at_most_lines
+from tests.counting import at_most_lines, little_stack
 from tests.state.driving import Driven
 from tests.state.random_templates import formula_of_height, pattern_of_height, random_name, random_template, template
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest
 from txconsul.records.command import Command
-
-
-@contextlib.contextmanager
-def little_stack() -> Iterator[None]:
-    """Leave about 100 frames to a block."""
-    limit = sys.getrecursionlimit()
-    sys.setrecursionlimit(len([*walk_stack(sys._getframe())]) + 100)
-    try:
-        yield
-    finally:
-        sys.setrecursionlimit(limit)
 
 
 class TemplateEntryTests(SynchronousTestCase):

@@ -13,6 +13,7 @@ from txconsul.connect.chain_config_entries import Read, entries_of_chain
 from txconsul.connect.chain_targets import ANYWHERE, ChainParameters, ChainTargets
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.language.recursion import Recursive, run_recursive
 from txconsul.records.config_entry.base import HTTP_LIKE, E, as_kind
 from txconsul.records.config_entry.router import (
     ServiceRoute,
@@ -24,8 +25,7 @@ from txconsul.records.config_entry.router import (
 from txconsul.records.config_entry.splitter import ServiceSplitterConfigEntry
 from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryRoute, DiscoverySplit, DiscoveryTarget
 
-#: The most splitters in a row. All servers must refuse the same entries, so the limit is far below what Python's stack
-#: allows.
+#: The most splitters in a row. Servers of all releases must refuse the same entries.
 SPLITTERS_MAX = 300
 #: The most splits of one chain, because a few entries can multiply to more than fits into memory.
 SPLITS_MAX = 10_000
@@ -100,9 +100,9 @@ class Chain:
 
     def _splitter_or_resolver(self, service: str) -> str:
         """The first node for requests to a service."""
-        return self._splitter_node(service) or self._targets.resolver_node(service)
+        return run_recursive(self._splitter_node(service)) or self._targets.resolver_node(service)
 
-    def _splitter_node(self, service: str, depth: int = 0) -> str:
+    def _splitter_node(self, service: str, depth: int = 0) -> Recursive[str]:
         """
         The node of a splitter; empty if there is none.
 
@@ -123,7 +123,7 @@ class Chain:
         splits, balancer, split_count = [], None, 0
         for split in splitter.splits or ():
             goal = split.service or service
-            after = self._splitter_node(goal, depth + 1) if goal != service and not split.service_subset else ""
+            after = (yield self._splitter_node(goal, depth + 1)) if goal != service and not split.service_subset else ""
             split_count += self._split_counts.get(after, 1)
             if not after:
                 after = self._targets.resolver_node(goal, split.service_subset)

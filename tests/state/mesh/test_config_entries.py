@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests import slow
+from tests.counting import little_stack
 from tests.state.mesh.entries import EntriesTestCase
 from txconsul.records.catalog.services import NodeService, ServiceConnect
 
@@ -124,12 +125,13 @@ class FittingTests(EntriesTestCase):
         self.put("proxy-defaults", Config={"protocol": "http"})
         for at in range(300, -1, -1):
             self.put("service-splitter", f"s{at}", Splits=[{"Weight": 100, "Service": f"s{at + 1}"}])
-        self.refused(
-            'discovery chain "s-1" has more than 300 splitters in a row',
-            "service-splitter",
-            "s-1",
-            Splits=[{"Weight": 100, "Service": "s0"}],
-        )
+        with little_stack():
+            self.refused(
+                'discovery chain "s-1" has more than 300 splitters in a row',
+                "service-splitter",
+                "s-1",
+                Splits=[{"Weight": 100, "Service": "s0"}],
+            )
 
     def test_permissions(self) -> None:
         """Permissions for requests need HTTP."""

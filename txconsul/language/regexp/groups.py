@@ -152,6 +152,6 @@ def _may_be_empty(node: Node) -> Recursive[bool]:
         return True
     one_is_enough = isinstance(node, Alternate)
     for part in children(node):
-        if (yield _may_be_empty(part)) is one_is_enough:
+        if bool((yield _may_be_empty(part))) == one_is_enough:
             return one_is_enough
     return not one_is_enough
