@@ -361,6 +361,10 @@ class UnknownCommand(Corrupt):
     """
 
 
+class EntryFailed(Corrupt):
+    """Applying a committed entry has raised an unexpected error, the C{__cause__}. The text has no secrets."""
+
+
 class DiskFailed(Corrupt):
     """A write or a sync failed. The content of the disk is not known any more."""
 

@@ -25,7 +25,15 @@ from txconsul.errors import not_on_windows
 if sys.platform == "win32":  # before the imports that would fail there
     raise SystemExit(not_on_windows("twist txconsul"))
 
-from txconsul.agent.lifecycle.startup import assemble, default_data_dir, explain_error, log_failure, log_file, syslog
+from txconsul.agent.lifecycle.startup import (
+    assemble,
+    default_data_dir,
+    explain_error,
+    log_failure,
+    log_file,
+    repeat_failed_entry,
+    syslog,
+)
 from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.logs.twist import TwistLogs
 from txconsul.configuration import AgentConfiguration, load
@@ -192,6 +200,7 @@ class _AgentProcess(MultiService):
         )
 
     def _fail(self, reason: Failure) -> None:
+        self._reactor.addSystemEventTrigger("after", "shutdown", repeat_failed_entry, reason)
         # The process will end without its exit handlers.
         self._reactor.addSystemEventTrigger("after", "shutdown", self._logs.close)
         process_status(self._reactor).fail(reason.getErrorMessage())

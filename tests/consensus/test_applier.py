@@ -1,14 +1,17 @@
-"""The applier keeps to its time budget, however long one entry takes."""
+"""The applier keeps to its time budget, and names the entry that has failed."""
 
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.consensus.applier import Applier
+from txconsul.errors import Corrupt, DiskFailed
+from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.raft.log import Entry, EntryType
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 
@@ -63,3 +66,62 @@ class BudgetTests(SynchronousTestCase):
     def test_slowWaking(self) -> None:
         """The work at the end of a batch counts, as soon as it is known."""
         self.assertEqual(self.batches(0.00055, 0.00055), [8, *[4] * 8])
+
+
+class FailureTests(SynchronousTestCase):
+    """The applier reports an error with the entries that may have caused it, and without their content."""
+
+    def setUp(self) -> None:
+        self.log, self.machine, self.failed = MemoryLogStore(MemoryDisk()), Mock(), Mock()
+        for command in (Command.KVS, Command.SESSION | IGNORABLE, Command.TXN):
+            self.append(bytes([command]) + b"secret")
+        self.applier = Applier(self.log, self.machine, Clock(), list, self.failed, list, float, list)
+
+    def append(self, data: bytes, extensions: bytes | None = None) -> None:
+        self.log.append([Entry(index=self.log.last + 1, term=1, data=data, extensions=extensions)])
+
+    def error(self, committed: int) -> str:
+        """Commit entries, and return the text of the only reported error."""
+        self.applier.commit(committed)
+        self.failed.assert_called_once()
+        return str(self.failed.call_args.args[1].value)
+
+    def test_entry(self) -> None:
+        self.machine.apply.side_effect = [None, KeyError("secret")]
+        self.assertEqual(self.error(3), "applying entry 2 (SESSION) failed with KeyError")
+
+    def test_proposal(self) -> None:
+        self.applier.add_proposals(2, EntryType.COMMAND, [self.log.entry(2).data], [object()], [Deferred()])
+        self.test_entry()
+
+    def test_endOfBatch(self) -> None:
+        """An error after an entry was applied is not that of the next entry."""
+        self.machine.applied.side_effect = KeyError
+        self.assertEqual(self.error(1), "applying entry 1 (KVS) failed with KeyError")
+
+    def test_endOfLongerBatch(self) -> None:
+        self.applier.commit(1)
+        self.machine.applied.side_effect = KeyError
+        self.assertEqual(self.error(3), "applying entries 2 to 3 (SESSION, TXN) failed with KeyError")
+
+    def test_pieces(self) -> None:
+        """The name of a command in several entries comes from its own first piece."""
+        for byte, number, place in ((Command.TXN, 1, 0), (Command.KVS, 2, 0), (Command.SESSION, 1, 1)):
+            self.append(bytes([byte]), bytes([8, number, 16, place, 24, 2]))
+        self.machine.apply_piece.side_effect = [None, None, KeyError()]
+        self.assertEqual(self.error(6), "applying entry 6 (TXN) failed with KeyError")
+
+    def test_firstPieceIsGone(self) -> None:
+        self.append(bytes([Command.KVS]), bytes([8, 1, 16, 1, 24, 2]))
+        self.machine.apply_piece.side_effect = KeyError
+        self.assertEqual(self.error(4), "applying entry 4 (unknown command) failed with KeyError")
+
+    def test_damagedLog(self) -> None:
+        """No entry is blamed if the log cannot be read."""
+        self.patch(self.log, "entries", Mock(side_effect=Corrupt("wrong checksum")))
+        self.assertEqual(self.error(3), "wrong checksum")
+
+    def test_failedDisk(self) -> None:
+        """No entry is blamed if the disk fails while the state machine uses it."""
+        self.machine.applied.side_effect = DiskFailed("I/O error")
+        self.assertEqual(self.error(3), "I/O error")

@@ -4,7 +4,8 @@ Applies committed entries to the state machine in order, and returns the results
 For its own proposals, the leader applies the record that it still has in memory; all other entries are read from the
 log. A long catch-up, such as the replay after a start, runs in slices and logs its progress.
 
-An unknown command stops the applying. A newer release can continue from there.
+An unknown command stops the applying. A newer release can continue from there. Any other error stops the server:
+skipping or undoing the entry could leave the servers with different states.
 """
 
 from __future__ import annotations
@@ -17,9 +18,10 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.consensus.failed_entries import describe_entries
 from txconsul.consensus.snapshots import Swap
 from txconsul.driver import Waiter
-from txconsul.errors import DiskFailed, LeadershipLost, UnknownCommand
+from txconsul.errors import DiskFailed, EntryFailed, LeadershipLost, UnknownCommand
 from txconsul.interfaces import ILogStore, IStateMachine
 from txconsul.records.raft.log import EntryType
 from txconsul.steps import SLICE_SECONDS
@@ -86,6 +88,7 @@ class Applier:
         self._archive: tuple[int, Swap] | None = None
         self._stopped = False
         self._working = False
+        self._is_reading = False
         #: The share of the latest slice that applying its entries took.
         self._apply_share = 1.0
         self._results: list[tuple[Waiter, object]] = []
@@ -203,6 +206,7 @@ class Applier:
             return
         self._working = True
         before, started_at = self.applied, self._clock.seconds()
+        has_batch_ended = False
         try:
             try:
                 self._apply_slice()
@@ -211,10 +215,13 @@ class Applier:
                 self.blocked_at = self._clock.seconds()
             applying = self._clock.seconds() - started_at
             if self.applied > before:
+                has_batch_ended = True
                 self._machine.applied(self.applied)
-        except Exception:
-            self._stopped = True
-            self._failed(f"applying entry {self.applied + 1}", Failure())
+        except Exception as error:
+            if has_batch_ended:
+                self._fail(error, before + 1, self.applied)
+            else:
+                self._fail(error, self.applied + 1, self.applied + 1)
             return
         finally:
             self._working = False
@@ -235,6 +242,17 @@ class Applier:
         elif self._logged_at is not None:
             self._log_end()
         self._moved()
+
+    def _fail(self, error: Exception, first: int, last: int) -> None:
+        """Stop for good. Unless the error is one of this server's disk, blame the entries C{first} to C{last}."""
+        self._stopped = True
+        if self._is_reading or isinstance(error, DiskFailed):
+            self._failed("reading the log", Failure(error))
+            return
+        doing = f"applying {describe_entries(self._log_store, first, last)}"
+        failed = EntryFailed(f"{doing} failed with {type(error).__name__}")
+        failed.__cause__ = error
+        self._failed(doing, Failure(failed))
 
     def _last_applicable_index(self) -> int:
         """
@@ -269,7 +287,10 @@ class Applier:
                 index += 1
             else:
                 high = min(committed, pending[0][0] - 1) if pending else committed
-                for entry in self._log_store.entries(index, min(high + 1, index + _READ_ENTRIES), _READ_BYTES_MAX):
+                self._is_reading = True
+                entries = self._log_store.entries(index, min(high + 1, index + _READ_ENTRIES), _READ_BYTES_MAX)
+                self._is_reading = False
+                for entry in entries:
                     if entry.type == _COMMAND:
                         if entry.extensions:
                             self._machine.apply_piece(index, entry.term, entry.data or b"", entry.extensions)

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from random import Random
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -37,6 +37,7 @@ from txconsul.driver import HOLD, Driver, TimeSlicer
 from txconsul.errors import (
     DiskFailed,
     DiskFull,
+    EntryFailed,
     LeadershipLost,
     NoLeader,
     NoSpaceAtOthers,
@@ -127,6 +128,7 @@ class RaftRunner(ConsensusStatus):
             self._measures.record_wait,
             self._on_state_replaced,
         )
+        self._failure: Failure | None = None
         self._backlog = CommitBacklog()
         self._reported_leader = "", ""
         self._reads = ReadBarriers(self._applier, clock)
@@ -164,7 +166,12 @@ class RaftRunner(ConsensusStatus):
                 self._reads.when_applied,
                 self._wall,
             )
-            self._start(await startup.run(bootstrap, recovery))
+            try:
+                self._start(await startup.run(bootstrap, recovery))
+            except CancelledError:
+                if self._failure is not None:  # it has cancelled the start, and is the real reason
+                    self._failure.raiseException()
+                raise
 
         self.has_bootstrapped = bootstrap is not None and not self._log_store.last
         self._starting = Deferred.fromCoroutine(work())
@@ -290,10 +297,12 @@ class RaftRunner(ConsensusStatus):
         """Stop for good after an error, because further results could be wrong."""
         if self._stopped:
             return
-        if failure.check(TxconsulError):
-            self.log.critical("Raft stopped while {doing}: {error}", doing=doing, error=failure.value)
+        cause = Failure(failure.value.__cause__) if isinstance(failure.value, EntryFailed) else failure
+        if cause.check(TxconsulError):
+            self.log.critical("Raft stopped while {doing}: {error}", doing=doing, error=cause.value)
         else:
-            self.log.failure("Raft stopped while {doing}", failure, doing=doing)
+            self.log.failure("Raft stopped while {doing}", cause, doing=doing)
+        self._failure = failure
         self._halt()
         self._observers.notify(lambda observer: observer.consensus_failed(failure))
 

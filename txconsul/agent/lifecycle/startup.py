@@ -26,7 +26,7 @@ from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.configuration import AgentConfiguration
-from txconsul.errors import Corrupt, TxconsulError
+from txconsul.errors import Corrupt, EntryFailed, TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
@@ -246,10 +246,22 @@ def log_failure(reason: Failure) -> None:
         _log.failure("The agent cannot continue", failure=reason)
 
 
+def repeat_failed_entry(reason: Failure) -> None:
+    """If a log entry has stopped the server, log that again. The caller makes this the last line of the process."""
+    if reason.check(EntryFailed):
+        log_failure(reason)
+
+
 def explain_error(error: BaseException) -> str:
     """The text of an error that ends the agent, with a remedy if there is one."""
     if isinstance(error, PermissionError) and error.filename:
         return explain_denial(error.filename)
+    if isinstance(error, EntryFailed):
+        return (
+            f"{error}. This is a bug, which may stop every server. Keep the data directories of all servers. Start them"
+            " with a corrected release, or use 'txconsul operator raft recover -save'; docs/troubleshooting.md has the"
+            " steps"
+        )
     if not isinstance(error, Corrupt) or isinstance(error, FileDenied):
         return str(error)
     return (

@@ -44,8 +44,9 @@ def run(call: Call) -> int:
             install_agent_reactor()
 
         from twisted.internet import reactor
+        from twisted.python.failure import Failure
 
-        from txconsul.agent.lifecycle.startup import assemble, explain_error, log_file, syslog
+        from txconsul.agent.lifecycle.startup import assemble, explain_error, log_file, repeat_failed_entry, syslog
         from txconsul.agent.lifecycle.startup_validation import load_and_validate, validate_configuration
 
         configuration = validate_configuration(configuration, reactor)
@@ -60,10 +61,10 @@ def run(call: Call) -> int:
     change_log_level, logs = start_logging(configuration.log.level, configuration.log.json, file, to_syslog)
     if to_syslog is not None:
         logs["syslog"] = to_syslog
-    status = [0]
+    failures: list[Failure] = []
 
-    def stop_failed(reason: object) -> None:
-        status[0] = 1
+    def stop_failed(reason: Failure) -> None:
+        failures.append(reason)
         stop_once(reactor)
 
     try:
@@ -77,4 +78,6 @@ def run(call: Call) -> int:
     limit_exit(reactor)  # type: ignore[arg-type]
     reactor.addSystemEventTrigger("before", "shutdown", agent.stopService)  # type: ignore[attr-defined]
     reactor.run()  # type: ignore[attr-defined]
-    return status[0]
+    if failures:
+        repeat_failed_entry(failures[0])
+    return 1 if failures else 0
