@@ -201,7 +201,7 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("operator", "raft"): CommandRow("Show and change the Raft configuration"),
     ("operator", "raft", "list-peers"): CommandRow("List the servers", ".commands.operator.raft:list_peers"),
     ("operator", "raft", "recover"): CommandRow(
-        "Recover after most servers are lost", ".commands.operator.raft:recover", on_windows=False
+        "Recover a cluster from a stopped server", ".commands.operator.raft:recover", on_windows=False
     ),
     ("operator", "raft", "remove-peer"): CommandRow("Remove a server", ".commands.operator.raft:remove_peer"),
     ("operator", "raft", "transfer-leader"): CommandRow(

@@ -106,6 +106,18 @@ class DataDirectory:
             self.close()
             raise
 
+    def open_for_reading(self) -> None:
+        """
+        Lock the directory against agents and check its format, without any write. A copy may lack the file C{lock}.
+
+        @raise DirectoryRefused: it is in use, or may belong to a newer program.
+        @raise OSError: it cannot be read.
+        """
+        if (text := _read(self.path / "format")) is not None:
+            self._parse_format(text)
+        with suppress(FileNotFoundError):
+            self._lock = self._wait_for_lock(os.O_RDONLY, fcntl.LOCK_SH, 0.0)
+
     def create_for_plugin(self, name: str) -> None:
         """Make older programs refuse this directory, then create that of a Raft backend. May raise L{OSError}."""
         if self.format != PLUGIN_FORMAT:
@@ -145,11 +157,11 @@ class DataDirectory:
             with suppress(PermissionError):  # the directory belongs to another user, who decides about its mode
                 self.path.chmod(0o700)
 
-    def _take_lock(self, until: float) -> None:
-        path = self.path / "lock"
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    def _wait_for_lock(self, flags: int, operation: int, until: float) -> int:
+        """Open and lock the file C{lock}, and return its descriptor."""
+        descriptor = os.open(self.path / "lock", flags | os.O_CLOEXEC, 0o600)
         try:
-            while not _try_lock(descriptor):
+            while not _try_lock(descriptor, operation):
                 if time.monotonic() >= until:
                     holder = os.pread(descriptor, _TEXT_BYTES_MAX, 0).decode("ascii", "replace").strip()
                     by = f" (process {holder})" if holder.isdigit() else ""
@@ -158,19 +170,25 @@ class DataDirectory:
         except BaseException:
             os.close(descriptor)
             raise
-        self._lock = descriptor
+        return descriptor
+
+    def _take_lock(self, until: float) -> None:
+        self._lock = descriptor = self._wait_for_lock(os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX, until)
         # The file keeps its block, since a full disk has no other. The ID is only for the message above.
         with suppress(OSError):
             os.ftruncate(descriptor, os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0))
 
     def _check_format(self) -> None:
-        path = self.path / "format"
-        text = _read(path)
+        text = _read(self.path / "format")
         if text is None:
             with suppress(OSError):  # the parent may belong to another user, or be read-only
                 sync_directory(self.path.parent)
             self._write_format(PLUGIN_FORMAT if self.backend_marker.exists() or self.backends.exists() else FORMAT)
-            return
+        else:
+            self._parse_format(text)
+
+    def _parse_format(self, text: str) -> None:
+        path = self.path / "format"
         if not text.strip().isascii() or not text.strip().isdigit() or int(text) < 1:
             raise DirectoryRefused(
                 f"{path}: not a format number: {text[:20]!r}. If no newer txconsul has used this directory, delete only"
@@ -188,9 +206,9 @@ class DataDirectory:
         self.format = version
 
 
-def _try_lock(descriptor: int) -> bool:
+def _try_lock(descriptor: int, operation: int) -> bool:
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, operation | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     return True

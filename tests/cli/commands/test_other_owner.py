@@ -15,7 +15,7 @@ from txconsul.agent.server import stores
 from txconsul.agent.server.backends import find_backend
 from txconsul.cli.commands.operator import export_for_consul
 from txconsul.errors import TxconsulError
-from txconsul.records.raft.log import Entry
+from txconsul.records.raft.log import Entry, EntryType
 from txconsul.storage.backend_marker import BUILT_IN
 from txconsul.storage.directory import DataDirectory, store_node_id
 from txconsul.storage.disk_thread import Inline
@@ -63,6 +63,18 @@ class OtherOwnerTests(SynchronousTestCase):
             outcome = write(path)
             owners = {(new.stat().st_uid, new.stat().st_gid) for new in set(path.rglob("*")) - before}
             self.assertEqual(owners, {(user, user)}, outcome)
+
+    def test_savedFile(self):
+        """The snapshot of -save belongs to root, and can be in a folder that the owner cannot write."""
+        log = SegmentLog(str(self.data / "raft"), Inline())
+        log.truncate_after(0)
+        log.append([Entry(index=1, term=1, type=EntryType.NOOP)])
+        self.successResultOf(log.sync())
+        self.successResultOf(log.close())
+        give(self.data)
+        file = self.data.with_name("saved.snap")
+        outcome = invoke("operator", "raft", "recover", f"-data-dir={self.data}", f"-save={file}")
+        self.assertEqual((outcome.err, file.stat().st_uid), ("", 0))
 
     def test_link(self):
         """A link does not let the owner change a file of root or of root's group."""

@@ -171,8 +171,12 @@ class OpenBackend:
         self._check(node_id, stored_id)
         self._repairs.run()
 
+    def raft_data(self) -> RaftData:
+        """Return an object that checks the stores without changing them."""
+        return RaftData(self._directory, self.log, self.stable, self.snapshots, self._last_entry)
+
     def _check(self, node_id: str, stored_id: str | None) -> None:
-        data = RaftData(self._directory, self.log, self.stable, self.snapshots, self._last_entry)
+        data = self.raft_data()
         file, raft = ProgressFile(self._directory.path), self._directory.raft
         if data.is_empty:
             file.delete()

@@ -10,7 +10,7 @@ from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
 from txconsul.errors import TxconsulError
-from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
+from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, UINT, Flag
 
 _COLUMNS = ("Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By")
 
@@ -142,7 +142,9 @@ _INVITE = """\
     Flag("address", STRING, "With -alone: the new address of the server, IP:port, if it has changed."),
     Flag("alone", BOOL, "Make this server the only one at its next start, with all its data."),
     Flag("backend-option", KEY_VALUES, "One of the server's raft_logstore.options, as key=value. May be repeated."),
+    Flag("before", UINT, "With -save: leave out the log entry with this `index`, and all later ones."),
     Flag("data-dir", STRING, "Data directory of an agent that does not run."),
+    Flag("save", STRING, "Write the server's data to this snapshot `file`, without changing that data."),
 )
 def recover(call: Call) -> None:
     """
@@ -161,21 +163,34 @@ def recover(call: Call) -> None:
       Then move the data directories of all other servers to a safe place, and start
       their agents. They join the first one. In a secured cluster, remove them first
       with 'txconsul operator remove-agent', and invite them again.
+
+      If a log entry stops the servers at each start, save the data before that
+      entry, and restore the file in a new cluster. Later writes are lost:
+
+          $ txconsul operator raft recover -data-dir=DIR -save=FILE -before=1234
     """
     path = call.required_flag("data-dir", "Must specify -data-dir")
     if call.flags["address"] and not call.flags["alone"]:
         raise Failed("-address needs -alone")
+    target = call.required_flag("save", "-save needs a file name") if "save" in call.flags.given else ""
+    if target and call.flags["alone"]:
+        raise Failed("-save cannot be combined with -alone")
+    if "before" in call.flags.given and not (target and call.flags["before"] > 1):
+        raise Failed("-before needs -save, and an index above 1")
     from pathlib import Path
 
-    from txconsul.cli.commands.operator.raft_recovery import recover_directory
+    from txconsul.cli.commands.operator.raft_recovery import recover_directory, save_directory
     from txconsul.configuration.own_files import SECURED_AGENT_FILE
     from txconsul.system.owners import explain_denial
 
     try:
-        recover_directory(call, Path(path).absolute(), call.flags["backend-option"])
+        if target:
+            save_directory(call, Path(path).absolute(), Path(target).absolute())
+            return
+        recover_directory(call, Path(path).absolute())
     except PermissionError as error:
         raise Failed(explain_denial(error.filename or path)) from None
-    except TxconsulError as error:
+    except (TxconsulError, OSError) as error:
         raise Failed(str(error)) from None
     is_secured = Path(path, SECURED_AGENT_FILE).exists()
     call.print(_STEPS.format(_INVITE if is_secured else _JOIN) if call.flags["alone"] else _COMPARE)

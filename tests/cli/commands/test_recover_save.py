@@ -1,0 +1,204 @@
+"""txconsul operator raft recover -save, on data directories."""
+
+from __future__ import annotations
+
+from io import BytesIO
+from pathlib import Path
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import invoke
+from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.raft.log import Configuration, Entry
+from txconsul.state.commands import encode_command
+from txconsul.state.machine import StateMachine
+from txconsul.storage.directory import DataDirectory
+from txconsul.storage.disk_thread import Inline
+from txconsul.storage.segments import SegmentLog
+from txconsul.storage.snapshot_archive import open_archive
+from txconsul.storage.snapshots import SnapshotStore
+from txconsul.storage.stable import StableStore
+
+
+def put(key):
+    return encode_command(Command.KVS, KVSRequest(op="set", dir_ent=DirEntry(key=key.encode(), value=b"value")))
+
+
+def state_of(keys):
+    """Return the state after one entry for each letter. A space is an entry that changes nothing."""
+    machine = StateMachine()
+    for index, key in enumerate(keys, 1):
+        if key != " ":
+            machine.apply(index, put(key), None)
+            machine.applied(index)
+    return b"".join(machine.freeze())
+
+
+class SaveTests(SynchronousTestCase):
+    """At first, the log has three entries, which write the keys a, b and c."""
+
+    def setUp(self):
+        self.directory = DataDirectory(self.mktemp())
+        self.directory.open()
+        self.directory.close()
+        (self.directory.path / "lock").write_text("1\n")
+        self.file = self.directory.path.with_name("saved.snap")
+        StableStore(str(self.directory.vote)).store(2, "")
+        self.log = SegmentLog(str(self.directory.raft), Inline(), segment_bytes=1 << 16)
+        self.addCleanup(self.log.close)
+        for index, key in enumerate("abc", 1):
+            self.append(index, put(key))
+
+    def append(self, index, data, extensions=None):
+        self.log.append([Entry(index=index, term=1, data=data, extensions=extensions)])
+        self.successResultOf(self.log.sync())
+
+    def snapshot(self, index, state, term=1):
+        sink = SnapshotStore(str(self.directory.snapshots), Inline()).create(index, term, Configuration(), 1)
+        sink.write(state)
+        return self.directory.snapshots / self.successResultOf(sink.finish()).id
+
+    def files(self):
+        paths = [self.directory.path, *self.directory.path.rglob("*")]
+        return {path: (path.stat().st_ctime_ns, path.is_file() and path.read_bytes()) for path in paths}
+
+    def save(self, *flags):
+        """Run the command, which must leave every file of the directory as it is."""
+        before = self.files()
+        data_dir = f"-data-dir={self.directory.path}"
+        outcome = invoke("operator", "raft", "recover", data_dir, f"-save={self.file}", *flags)
+        self.assertEqual(self.files(), before)
+        return outcome
+
+    def assert_saves(self, keys, *flags):
+        outcome = self.save(*flags)
+        self.assertEqual((outcome.status, outcome.err), (0, ""))
+        meta, state = open_archive(BytesIO(self.file.read_bytes()), BytesIO())
+        self.assertEqual((meta.index, state.read()), (len(keys), state_of(keys)))
+
+    def assert_refuses(self, pattern, *flags):
+        outcome = self.save(*flags)
+        self.assertRegex(outcome.err, pattern)
+        self.assertEqual((outcome.status, list(self.file.parent.iterdir())), (1, [self.directory.path]))
+
+    def test_wholeLog(self):
+        self.assert_saves("abc")
+
+    def test_onlyOwnerReads(self):
+        self.save()
+        self.assertEqual(self.file.stat().st_mode & 0o777, 0o600)
+
+    def test_before(self):
+        """Each index works, on both sides of a snapshot and of the log's end."""
+        self.snapshot(2, state_of("ab"))
+        for before in range(2, 6):
+            self.assert_saves("abc"[: before - 1], f"-before={before}")
+
+    def test_compactedLog(self):
+        """The error for a state that is gone names the indexes that work."""
+        self.snapshot(1, state_of("a"))
+        self.snapshot(3, state_of("abc"))
+        self.log.reset(3)
+        self.append(4, put("d"))
+        self.assert_refuses("no longer has .* -before=4 or -before=2$", "-before=3")
+        for before in (2, 4, 5):
+            self.assert_saves("abcd"[: before - 1], f"-before={before}")
+
+    def test_replacedLog(self):
+        """Entries that a leader's snapshot has replaced are not used."""
+        self.snapshot(2, state_of("xy"), term=2)
+        self.assert_refuses("no longer has", "-before=2")
+        self.assert_saves("xy")
+
+    def test_tornEnd(self):
+        """An unfinished write is left out, and stays in the log."""
+        self.append(4, put("torn"))
+        (segment,) = self.directory.raft.glob("*.log")
+        data = segment.read_bytes()
+        segment.write_bytes(data[: data.index(b"torn")].ljust(len(data), b"\0"))
+        self.assert_saves("abc")
+
+    def test_noRepairs(self):
+        """Nothing that a start would rename, delete or create is touched."""
+        (self.snapshot(2, state_of("ab")) / "state.bin").write_bytes(b"damaged")
+        (self.directory.snapshots / "1-3-1.tmp").mkdir()
+        for name in ("lock", "raft/newest"):
+            Path(self.directory.path, name).unlink()
+        self.assert_saves("abc")
+
+    def test_pieces(self):
+        """A command in several entries is applied, also if its first piece is in a snapshot."""
+        first, machine = (put("d")[:9], bytes([8, 1, 16, 0, 24, 2])), StateMachine()
+        self.append(4, *first)
+        self.append(5, put("d")[9:], bytes([8, 1, 16, 1, 24, 2]))
+        self.assert_saves("abc d")
+        list(machine.restore(BytesIO(state_of("abc"))))
+        machine.apply_piece(4, 1, *first)
+        self.snapshot(4, b"".join(machine.freeze()))
+        self.assert_saves("abc d")
+
+    def test_failingEntry(self):
+        self.append(4, put("d")[:9])
+        self.append(5, put("e"))
+        self.assert_refuses(r"entry 4 \(KVS\) failed .* -before=4$")
+        self.assert_saves("abc", "-before=4")
+
+    def test_failureAfterEntry(self):
+        self.patch(StateMachine, "applied", Mock(side_effect=[None, KeyError()]))
+        self.assert_refuses(r"entry 2 \(KVS\) failed .* -before=2$")
+
+    def test_localError(self):
+        """An error of this machine is no reason to leave out entries."""
+        self.patch(StateMachine, "apply", Mock(side_effect=OSError("too many open files")))
+        self.assert_refuses("^too many open files$")
+
+    def test_unknownCommand(self):
+        self.append(4, b"\x7f")
+        self.assert_refuses("entry 4 needs a newer release")
+
+    def test_unloadableSnapshot(self):
+        self.snapshot(3, b"nonsense")
+        self.assert_refuses("Cannot load the snapshot .* -before=3$")
+        self.assert_saves("ab", "-before=3")
+
+    def test_unsavableState(self):
+        self.patch(StateMachine, "freeze", Mock(side_effect=OverflowError("secret")))
+        self.assert_refuses("Cannot save the state at index 3: OverflowError. Use")
+
+    def test_trialRestore(self):
+        self.patch(StateMachine, "freeze", lambda machine: [b"nonsense"])
+        self.assert_refuses("Cannot restore the state at index 3")
+
+    def test_missingWrites(self):
+        """A log that has lost applied entries is saved with a warning."""
+        ProgressFile(self.directory.path).write(RaftProgress(entry_index=4, entry_term=1))
+        self.assertIn("acknowledged writes are missing", self.save().err)
+        self.assertTrue(self.file.exists())
+
+    def test_runningAgent(self):
+        self.directory.open()
+        self.addCleanup(self.directory.close)
+        self.assert_refuses("another txconsul uses it")
+
+    def test_newerFormat(self):
+        (self.directory.path / "format").write_text("99\n")
+        self.assert_refuses("written by a newer txconsul")
+
+    def test_wrongFlags(self):
+        for flag, pattern in (
+            ("-alone", "cannot be combined"),
+            ("-before=0", "above 1"),
+            ("-before=1", "above 1"),
+            ("-save=", "needs a file name"),
+            (f"-save={self.directory.vote}", "outside of the data directory"),
+            (f"-save={self.file.parent}", "regular file"),
+            (f"-save={self.file}/missing", "existing directory"),
+        ):
+            self.assert_refuses(pattern, flag)
+
+    def test_beforeNeedsSave(self):
+        outcome = invoke("operator", "raft", "recover", f"-data-dir={self.directory.path}", "-alone", "-before=2")
+        self.assertIn("-before needs -save", outcome.err)
