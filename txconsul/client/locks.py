@@ -177,9 +177,8 @@ class Lock(Block[Mode]):
 
     async def _open(self) -> None:
         runtime = self._connection.runtime
-        self._session = self._watching = self._ended = self._cancel_warning = (
-            None  # after a fork, they are the parent's
-        )
+        # After a fork, these are the parent's.
+        self._session = self._watching = self._ended = self._cancel_warning = None
         self.fencing_token, self._value = 0, self._first_value
         try:
             with runtime.timeout(self._wait or None):
