@@ -52,11 +52,13 @@ def start_program(
     stdin: _File = subprocess.DEVNULL,
     stdout: _File = None,
     stderr: _File = None,
+    close_fds: bool = True,
 ) -> subprocess.Popen[bytes]:
     """
     Start a program as the leader of a new process group.
 
     @param environment: replaces the environment of this process.
+    @param close_fds: false to pass on the descriptors that this process has inherited. Those it has opened are closed.
     @raise CannotStartProgram: it cannot be executed.
     """
     program = arguments[0]
@@ -67,7 +69,9 @@ def start_program(
         if _file_limit is not None:
             _check_executable(program, variables)
             arguments = ["/bin/sh", "-c", _LIMITED, str(_file_limit), *_env_arguments(variables), *arguments]
-        return subprocess.Popen(arguments, env=variables, stdin=stdin, stdout=stdout, stderr=stderr, process_group=0)
+        return subprocess.Popen(
+            arguments, env=variables, stdin=stdin, stdout=stdout, stderr=stderr, close_fds=close_fds, process_group=0
+        )
     except FileNotFoundError as error:
         if os.sep in program:
             raise CannotStartProgram(f"fork/exec {program}: no such file or directory") from error

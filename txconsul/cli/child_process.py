@@ -36,6 +36,10 @@ def run_child(words: Sequence[str], environment: Mapping[str, str], stdin: bytes
         if child is not None:
             child.end(interrupted.number)
         raise
+    finally:
+        if child is not None:
+            with interruptions.defer():
+                child.release_terminal()
 
 
 def exit_message(status: int) -> str:

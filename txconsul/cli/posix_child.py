@@ -1,8 +1,7 @@
 """
 Child processes of C{lock} and C{watch} on Linux and macOS.
 
-A child runs in a process group of its own. If the command is in the terminal's foreground, the child's group takes that
-place while it runs, so that it can ask for a password and gets Ctrl-C.
+A child runs in a process group of its own, and inherits the descriptors of the command's caller.
 """
 
 from __future__ import annotations
@@ -17,6 +16,7 @@ from contextlib import suppress
 
 from txconsul.children import CannotStartProgram, is_group_running, signal_group, start_program
 from txconsul.cli.interrupts import END_SECONDS, KILL_SECONDS, POLL_SECONDS, Interrupted
+from txconsul.cli.posix_terminal import KEY_SIGNALS, SharedTerminal, poll_stop_signal
 
 assert sys.platform != "win32"
 
@@ -31,7 +31,7 @@ def shell_words(words: Sequence[str], environment: Mapping[str, str]) -> Sequenc
 
 class Child:
     """
-    A running child process.
+    A running child process. Call L{release_terminal} after its end.
 
     @ivar status: after its end, its exit status, or the negative number of the signal that ended it.
     """
@@ -41,11 +41,14 @@ class Child:
         @param stdin: as for C{subprocess}; None for the command's own standard input.
         @raise CannotStartProgram: there is no such program, or it is not executable.
         """
-        self._process = start_program(words, environment, stdin=stdin)
-        self._terminal = _Terminal(self._process.pid)
         self._guard: subprocess.Popen[bytes] | None = None
-        if self._terminal.give_to_child():
-            signal_group(self._process, signal.SIGCONT)  # it may have been stopped because it read from the terminal
+        self._terminal = SharedTerminal()
+        try:
+            self._process = start_program(words, environment, stdin=stdin, close_fds=False)
+        except CannotStartProgram:
+            self._terminal.close()
+            raise
+        self._terminal.share_with(self._process)
 
     @property
     def status(self) -> int:
@@ -66,14 +69,15 @@ class Child:
         @return: L{status}.
         @raise Interrupted: the user pressed Ctrl-C, which is meant for the command too.
         """
-        while os.WIFSTOPPED(state := os.waitpid(self._process.pid, os.WUNTRACED)[1]):
-            if os.WSTOPSIG(state) in (signal.SIGTTIN, signal.SIGTTOU):
-                while not self._terminal.give_to_child():
-                    time.sleep(POLL_SECONDS)
-            signal_group(self._process, signal.SIGCONT)
-        self._process.returncode = os.waitstatus_to_exitcode(state)
-        if self._terminal.take_back() and -self.status in (signal.SIGINT, signal.SIGQUIT):
-            raise Interrupted(-self.status)
+        terminal = self._terminal
+        while self._process.returncode is None and not terminal.key_signal:
+            if terminal.exists:
+                time.sleep(POLL_SECONDS)
+            terminal.poll(poll_stop_signal(self._process, os.WNOHANG if terminal.exists else 0))
+        number = terminal.key_signal or (-self.status if terminal.is_with_child else 0)
+        if number in KEY_SIGNALS:
+            signal.raise_signal(number)  # after this one, the command's handler ignores further signals
+            raise Interrupted(number)
         self._stop_guard()
         return self.status
 
@@ -84,13 +88,13 @@ class Child:
         @param number: the first signal.
         @return: whether all processes have ended.
         """
+        self._terminal.stop_observing()
         for signal_number in dict.fromkeys((number, signal.SIGTERM, signal.SIGCONT)):
             signal_group(self._process, signal_number)
         gone = self._is_gone(END_SECONDS)
         if not gone:
             signal_group(self._process, signal.SIGKILL)
             gone = self._is_gone(KILL_SECONDS)
-        self._terminal.take_back()
         self._stop_guard()
         return gone
 
@@ -99,11 +103,15 @@ class Child:
         while not self._is_gone(KILL_SECONDS):
             pass
 
+    def release_terminal(self) -> None:
+        """Give the terminal back to the command's caller, and pass on a Ctrl-C that only the child has got."""
+        self._terminal.close()
+
     def _is_gone(self, seconds: float) -> bool:
         """Wait at most C{seconds} for the child's process group to end, and return whether it has."""
         deadline = time.monotonic() + seconds
         while True:
-            self._process.poll()
+            self._terminal.poll(poll_stop_signal(self._process))
             if not is_group_running(self._process):
                 return True
             if time.monotonic() > deadline:
@@ -116,53 +124,3 @@ class Child:
             signal_group(guard, signal.SIGKILL)
             guard.wait()
             guard.stdin.close()
-
-
-class _Terminal:
-    """The command's terminal, if any, and its foreground process group, which may read from it."""
-
-    def __init__(self, group: int) -> None:
-        self._group = group
-        self._file: int | None = None
-
-    def give_to_child(self) -> bool:
-        """
-        Put the child into the foreground.
-
-        @return: false if the command itself is in the background.
-        """
-        if self._file is None:
-            with suppress(OSError):
-                self._file = os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY)
-        return self._change_foreground(os.getpgrp(), self._group) or self._foreground_group() == self._group
-
-    def take_back(self) -> bool:
-        """
-        Put the command into the foreground again.
-
-        @return: whether the child was there.
-        """
-        was_in_foreground = self._change_foreground(self._group, os.getpgrp())
-        if self._file is not None:
-            os.close(self._file)
-            self._file = None
-        return was_in_foreground
-
-    def _foreground_group(self) -> int:
-        """The foreground process group; 0 without a terminal."""
-        with suppress(OSError):
-            return os.tcgetpgrp(self._file) if self._file is not None else 0
-        return 0
-
-    def _change_foreground(self, before: int, after: int) -> bool:
-        if self._file is None or self._foreground_group() != before:
-            return False
-        # otherwise this signal would stop a command in the background
-        blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})
-        try:
-            os.tcsetpgrp(self._file, after)
-        except OSError:  # the terminal is closed, or the child has ended
-            return False
-        finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
-        return True

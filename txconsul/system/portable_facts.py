@@ -46,12 +46,13 @@ def initial_environment() -> dict[bytes, bytes]:
         return {}
 
 
-def has_running_member(group: int) -> bool:
-    """Return whether a process of a group runs."""
+def has_running_member(group: int, besides: int) -> bool:
+    """Return whether a process of a group runs, other than the process C{besides}."""
     if sys.platform != "win32":
         for pid in psutil.pids():
             with suppress(psutil.Error, OSError):
-                if pid and os.getpgid(pid) == group and psutil.Process(pid).status() != psutil.STATUS_ZOMBIE:
+                is_member = pid not in (0, besides) and os.getpgid(pid) == group
+                if is_member and psutil.Process(pid).status() != psutil.STATUS_ZOMBIE:
                     return True
     return False
 

@@ -104,16 +104,20 @@ def open_process(pid: int) -> int:
     return descriptor
 
 
-def has_running_member(group: int) -> bool:
-    """Return whether a process of a group runs. Those that have ended stay in it until their status is collected."""
+def has_running_member(group: int, besides: int = 0) -> bool:
+    """
+    Return whether a process of a group runs. Those that have ended stay in it until their status is collected.
+
+    @param besides: the ID of a process that does not count.
+    """
     if not IS_LINUX:
         from txconsul.system import portable_facts
 
-        return portable_facts.has_running_member(group)
+        return portable_facts.has_running_member(group, besides)
     for entry in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):
             state, _, its_group = entry.read_text(errors="replace").rpartition(")")[2].split()[:3]
-            if its_group == str(group) and state != "Z":
+            if its_group == str(group) and state != "Z" and entry.parent.name != str(besides):
                 return True
     return False
 

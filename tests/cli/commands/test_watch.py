@@ -240,6 +240,23 @@ class ChildTests(SynchronousTestCase):
         """An argument with a NUL byte is an error."""
         self.assertRaises(CannotStartProgram, run_child, ["echo", "a\0"], {}, b"", Interruptions())
 
+    def test_handlersRestored(self) -> None:
+        """The handlers of the terminal's signals are restored, also if the program cannot start."""
+        numbers = (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
+        before = list(map(signal.getsignal, numbers))
+        run_child(["true"], PATH, b"", Interruptions())
+        self.assertRaises(CannotStartProgram, run_child, ["/no/such/program"], PATH, b"", Interruptions())
+        self.assertEqual(list(map(signal.getsignal, numbers)), before)
+
+    def test_descriptors(self) -> None:
+        """Only an inherited descriptor is passed on, and only to the program of a command."""
+        with open(os.devnull) as file:
+            is_open = ["test", "-e", f"/dev/fd/{file.fileno()}"]
+            self.assertEqual(run_child(is_open, PATH, b"", Interruptions()), 1)
+            os.set_inheritable(file.fileno(), True)
+            self.assertEqual(run_child(is_open, PATH, b"", Interruptions()), 0)
+            self.assertEqual(start_program(is_open, PATH).wait(), 1)
+
     def test_signalWhileStarting(self) -> None:
         """A signal during the start of the program is passed on to it."""
         started = []

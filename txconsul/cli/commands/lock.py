@@ -129,11 +129,14 @@ def _run_program(call: Call, lock: CommandLock, words: list[str], interruptions:
         return _PROGRAM_FAILED
     except Interrupted as interruption:
         number = interruption.number
-        call.print_verbose("Lock lost, killing child" if lost.is_set() else "Shutdown triggered, killing child")
+        step = "Lock lost, killing child" if lost.is_set() else "Shutdown triggered, killing child"
         if not child.end(number):
             call.print_error("Error ending handler: what it started cannot be ended; the lock is held until it ends")
             child.wait_for_all()
     done.set()
+    child.release_terminal()
+    if number:  # only after the program's end, since a write to a pager can block or fail
+        call.print_verbose(step)
     if is_lost := lost.is_set():
         call.print_error(f"Lock lost: {lock.loss_cause}")
     elif number:

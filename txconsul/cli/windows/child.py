@@ -93,6 +93,9 @@ class WindowsChild:
         while not self._is_gone(KILL_SECONDS):
             pass
 
+    def release_terminal(self) -> None:
+        """Do nothing, since all processes of a console can use it."""
+
     def _is_gone(self, seconds: float) -> bool:
         deadline = time.monotonic() + seconds
         while not self._is_closed and self._job.is_running():
