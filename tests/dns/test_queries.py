@@ -14,6 +14,7 @@ from tests.dns.asking import Asking, question, responses, show
 from txconsul.codec.json import decode as decode_json
 from txconsul.dns.cache import WATCHES_MAX, AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, EDNS, NOERROR, NXDOMAIN, SERVFAIL
+from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
@@ -218,8 +219,8 @@ class QueryTests(SynchronousTestCase):
         body["Template"] = {"Type": "name_prefix_match", "Regexp": "n-(.*)"}
         body["Service"] = {"Service": '${name.suffix == "" ? 1 : name.suffix + 1}'}
         query = decode_json(PreparedQuery, json.dumps(body).encode())
-        applied = self.asking.served.call("PreparedQuery.Apply", PreparedQueryRequest(op="create", query=query))
-        self.failureResultOf(applied)  # both sides are evaluated, and the suffix is empty at first
+        with self.assertRaises(InvalidRequest):  # both sides are evaluated, and the suffix is empty at first
+            self.asking.served.call("PreparedQuery.Apply", PreparedQueryRequest(op="create", query=query))
         body["Service"] = {"Service": '${match(0) != name.full && true ? 1 : 0}${1 / (match(1) == "x" ? 0 : 1)}'}
         query = decode_json(PreparedQuery, json.dumps(body).encode())
         applied = self.asking.served.call("PreparedQuery.Apply", PreparedQueryRequest(op="create", query=query))
