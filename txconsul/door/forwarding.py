@@ -21,6 +21,10 @@ _DATACENTER, _NOWHERE = NextHop.DATACENTER, NextHop.NOWHERE
 
 #: The source in the context of the agent cache's fetches.
 CACHE_SOURCE = "cache"
+#: The source of the queries that a server sends for its subscribers.
+SUBSCRIPTION_SOURCE = "subscription"
+#: These sources keep each response, and follow it with a blocking query.
+WATCHING_SOURCES = (CACHE_SOURCE, SUBSCRIPTION_SOURCE)
 
 
 class Forwarding:
@@ -55,7 +59,7 @@ class Forwarding:
         after = self._after_primary(endpoint, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
             context = not_relayed(context, context.token)
-        is_query = type(endpoint) is Read and (request.options.min_query_index or context.source == CACHE_SOURCE)
+        is_query = type(endpoint) is Read and (request.options.min_query_index or context.source in WATCHING_SOURCES)
         if is_query and self._agent.query_forwarder is not None:
             forwarder = self._agent.query_forwarder
         started = self._seconds()

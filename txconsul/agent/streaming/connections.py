@@ -1,5 +1,5 @@
 """
-The gRPC connections of a client agent to its servers, one for each server that has subscriptions.
+The gRPC connections of an agent to servers, one for each server that has subscriptions.
 
 This module imports protobuf and hpack, which takes long. So it is imported in a thread, for the first subscription.
 """
@@ -32,6 +32,13 @@ UNSUPPORTED_SECONDS = 300.0
 #: The same if it has closed a new connection without a word, which may also be due to a limit.
 REFUSED_SECONDS = 5.0
 
+#: The datacenter and the address of a server. Behind mesh gateways, datacenters may use the same addresses.
+_Place = tuple[str, str]
+
+
+def _place(server: RoutableServer) -> _Place:
+    return server.datacenter, server.address
+
 
 class Connections:
     """
@@ -47,32 +54,37 @@ class Connections:
         self._dialer = dialer
         self._clock = clock
         self._metrics = GRPCClientMetrics(metrics, "internal")
-        #: By the address of their server: the channels for new calls.
-        self._current: dict[str, Channel] = {}
+        #: By their server: the channels for new calls.
+        self._current: dict[_Place, Channel] = {}
         #: All channels, with their server and the attempt to connect.
         self._channels: dict[Channel, tuple[ServerParts, Deferred[None]]] = {}
-        self._unsupported_until: dict[str, float] = {}
+        self._unsupported_until: dict[_Place, float] = {}
 
-    def choose_server(self, excluded: Collection[str] = ()) -> ServerParts | None:
+    def choose_server(self, datacenter: str, excluded: Collection[str]) -> ServerParts | None:
         """
         Return the server for a new subscription; None if there is none.
 
+        @param datacenter: that of the service.
         @param excluded: addresses.
         """
         now = self._clock.seconds()
-        for server in self._router.locals():
-            if server.address not in excluded and self._unsupported_until.get(server.address, now) <= now:
+        for server in self._candidates(datacenter):
+            if server.address not in excluded and self._unsupported_until.get(_place(server), now) <= now:
                 return cast(ServerParts, server)
         return None
+
+    def _candidates(self, datacenter: str) -> list[RoutableServer]:
+        """Return the servers that can be asked for the services of a datacenter, in order of preference."""
+        return self._router.locals()
 
     def subscribe(
         self, server: ServerParts, request: ServiceSpecificRequest, token: str, digest: int, listener: Listener
     ) -> StreamingCall:
         """Subscribe to a service. The listener is first called in a later turn."""
         message = events.encode_request(request, token, digest, is_packed=any(server.release))
-        channel = self._current.get(server.address)
+        channel = self._current.get(_place(server))
         if channel is None or not channel.accepts_calls:
-            channel = self._current[server.address] = Channel(self._clock, self._metrics, self._on_closed)
+            channel = self._current[_place(server)] = Channel(self._clock, self._metrics, self._on_closed)
             peer = Peer(server.short_name, server.address, server.datacenter)
             dialing = self._dialer.dial(peer, FirstByte.GRPC, channel)
             self._channels[channel] = (server, dialing)
@@ -84,7 +96,7 @@ class Connections:
         if not isinstance(error, CallFailed):
             return isinstance(error, CallLost | ServerUnreachable)
         if error.status == StatusCode.UNIMPLEMENTED:
-            self._unsupported_until[server.address] = self._clock.seconds() + UNSUPPORTED_SECONDS
+            self._unsupported_until[_place(server)] = self._clock.seconds() + UNSUPPORTED_SECONDS
         return error.status in (
             StatusCode.OK,
             StatusCode.UNIMPLEMENTED,
@@ -99,10 +111,10 @@ class Connections:
 
     def on_servers_changed(self) -> None:
         """Leave the servers that gossip reports as failed or left. Their connections may be silent for long."""
-        addresses = {server.address for server in self._router.locals()}
-        self._unsupported_until = {key: until for key, until in self._unsupported_until.items() if key in addresses}
+        find = self._router.find
+        self._unsupported_until = {key: until for key, until in self._unsupported_until.items() if find(*key)}
         for channel, (server, _) in [*self._channels.items()]:
-            if server.address not in addresses:
+            if find(*_place(server)) is None:
                 channel.abort(CallLost("the server has left or failed"))
 
     def servers_in_use(self) -> list[RoutableServer]:
@@ -112,7 +124,7 @@ class Connections:
     def leave(self, server: RoutableServer) -> None:
         """End the subscriptions at a server that has no leader or is frozen, so that they continue at another."""
         for channel, (used, _) in [*self._channels.items()]:
-            if used.address == server.address:
+            if _place(used) == _place(server):
                 channel.abort(CallLost("the server does not follow a leader"))
 
     def probe(self) -> None:
@@ -132,9 +144,9 @@ class Connections:
 
     def _on_closed(self, channel: Channel) -> None:
         server, dialing = self._channels.pop(channel)
-        if self._current.get(server.address) is channel:
-            del self._current[server.address]
+        if self._current.get(_place(server)) is channel:
+            del self._current[_place(server)]
         if not channel.connected:
             dialing.cancel()
         elif not channel.has_settings:
-            self._unsupported_until[server.address] = self._clock.seconds() + REFUSED_SECONDS
+            self._unsupported_until[_place(server)] = self._clock.seconds() + REFUSED_SECONDS

@@ -25,7 +25,7 @@ from txconsul.agent.streaming.instances import StreamedInstances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
 from txconsul.caching.entry import limit_wait
-from txconsul.door.forwarding import CACHE_SOURCE
+from txconsul.door.forwarding import CACHE_SOURCE, SUBSCRIPTION_SOURCE, WATCHING_SOURCES
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import FairQueue, TimeSlicer
@@ -92,15 +92,15 @@ class _Group:
     """
     The requests that select the same instances.
 
-    @ivar seen_by: who has got the instances since they last changed without a higher index: True for the cache, False
-        for other requests. The cache may have older ones when the group is new.
+    @ivar seen_by: who has got the instances since they last changed without a higher index; see C{reader} of
+        L{_Waiter}. The cache may have older ones when the group is new.
     """
 
     __slots__ = ("seen_by", "selection", "waiters")
 
     def __init__(self, selection: Selection) -> None:
         self.selection = selection
-        self.seen_by = {False}
+        self.seen_by = {"", SUBSCRIPTION_SOURCE}
         self.waiters: dict[_Waiter, None] = {}
 
 
@@ -110,9 +110,10 @@ class _Waiter:
 
     @ivar is_late: its time is up.
     @ivar query: the blocking query that it was sent as.
+    @ivar reader: its source, if that keeps the response; empty for all other requests.
     """
 
-    __slots__ = ("context", "group", "is_cache", "is_late", "query", "request", "response", "timer")
+    __slots__ = ("context", "group", "is_late", "query", "reader", "request", "response", "timer")
 
     response: Deferred[Response]
     timer: IDelayedCall
@@ -121,7 +122,7 @@ class _Waiter:
         self.group = group
         self.request = request
         self.context = context
-        self.is_cache = context.source == CACHE_SOURCE
+        self.reader = context.source if context.source in WATCHING_SOURCES else ""
         self.is_late = False
         self.query: Deferred[Response] | None = None
 
@@ -199,6 +200,16 @@ class Subscription:
                 self._respond(waiter, False)
         return waiter.response
 
+    def keep_during(self, query: Deferred[Response]) -> None:
+        """Count a query as a waiting request, since the instances are needed after its response."""
+
+        def release(result: Response | Failure) -> Response | Failure:
+            self._on_request_done()
+            return result
+
+        self.waiting += 1
+        query.addBoth(release)
+
     def _group(self, request: ServiceSpecificRequest) -> _Group | None:
         key = selection_key(request)
         group = self._groups.pop(key, None)
@@ -217,7 +228,7 @@ class Subscription:
 
     def _is_due(self, waiter: _Waiter) -> bool:
         min_index = waiter.request.options.min_query_index
-        is_unseen = waiter.is_cache not in waiter.group.seen_by
+        is_unseen = waiter.reader not in waiter.group.seen_by
         return waiter.is_late or is_unseen or max(self._instances.index, self._highest_index) > min_index
 
     def _on_timeout(self, waiter: _Waiter) -> None:
@@ -234,17 +245,20 @@ class Subscription:
         self._remove(waiter)
         if waiter.query is not None:
             waiter.query.cancel()
-        if waiter.is_cache and not self.waiting:  # the entry that needed it was removed
+        if waiter.reader == CACHE_SOURCE and not self.waiting:  # the entry that needed it was removed
             self.close()
 
     def _remove(self, waiter: _Waiter) -> None:
         if waiter in waiter.group.waiters:
             del waiter.group.waiters[waiter]
             cancel(waiter.timer)
-            self.waiting -= 1
-            self.used_at = self._shared.clock.seconds()
-            if not self.waiting:
-                self._shared.on_idle(self)
+            self._on_request_done()
+
+    def _on_request_done(self) -> None:
+        self.waiting -= 1
+        self.used_at = self._shared.clock.seconds()
+        if not self.waiting:
+            self._shared.on_idle(self)
 
     def _respond(self, waiter: _Waiter, is_fresh: bool) -> None:
         """
@@ -253,7 +267,7 @@ class Subscription:
         @param is_fresh: the server has just sent a change, so it has checked the token.
         """
         index, options = self._instances.index, waiter.request.options
-        waiter.group.seen_by.add(waiter.is_cache)
+        waiter.group.seen_by.add(waiter.reader)
         response = self._response(waiter) if is_fresh or self._follows_permissions else None
         if index < self._highest_index:  # only the leader knows whether the server is behind, or the state was restored
             self._query(waiter, 0.0, False, response)
@@ -344,7 +358,7 @@ class Subscription:
         self._connections = connections
         if self._call is not None and self._shared.clock.seconds() < self._renew_at:
             return
-        server = connections.choose_server(self._failed)
+        server = connections.choose_server(self.key[0].datacenter, self._failed)
         self._renew_at = self._shared.clock.seconds() + RENEWAL_SECONDS * (1 + self._shared.rng.random())
         if self._call is not None and (server is None or (server == self._server and self._instances.summary)):
             return
