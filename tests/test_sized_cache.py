@@ -99,6 +99,52 @@ class BudgetTests(SynchronousTestCase):
             self.assertLessEqual(budget.size, 20_000)
 
 
+class PinTests(SynchronousTestCase):
+    """Pinned entries stay, and leave room for others."""
+
+    def pinned(self, count, **arguments):
+        cache = SizedCache("a", Budget(10_000), **arguments)
+        for key in range(count):
+            cache.pin(key)
+        fill(cache, range(count))
+        return cache
+
+    def test_room(self) -> None:
+        """Other entries have the rest of the budget, and at least half of it."""
+        for count, others in ((0, 10), (4, 6), (5, 5), (6, 5), (50, 5)):
+            cache = self.pinned(count)
+            fill(cache, range(80, 100))
+            self.assertEqual(keys(cache), [*range(count), *range(100 - others, 100)])
+
+    def test_notSearched(self) -> None:
+        """The search for an entry to evict visits no pinned one."""
+        visited = []
+        fill(self.pinned(50, is_in_use=visited.append), range(100, 106))
+        self.assertEqual(visited, [100])
+
+    def test_largerThanRoom(self) -> None:
+        """An entry that cannot fit beside the pinned ones evicts nothing."""
+        cache = self.pinned(50)
+        fill(cache, [100])
+        self.assertEqual((cache.put(101, 101, 6000), cache.get(100)), (False, 100))
+
+    def test_anySequence(self) -> None:
+        """After each operation, the pinned bytes are those of the entries with more pins than unpins."""
+        random, cache, pins = Random(1), self.pinned(0), []
+        for _ in range(2000):
+            key, action = random.randrange(12), random.choice(["put", "grow", "pop", "pin", "unpin", "unpin"])
+            if action == "pin":
+                pins.append(key)
+            elif action == "unpin" and pins:
+                key = pins.pop(0)
+            elif action == "unpin":
+                continue
+            getattr(cache, action)(key, *{"put": (key, SIZE), "grow": (2000,)}.get(action, ()))
+            sizes = {key: slot.size for key, slot in (cache._slots | cache._pinned).items()}
+            self.assertEqual(cache.budget.size, sum(sizes.values()))
+            self.assertEqual(cache.budget.pinned_bytes, sum(sizes.get(key, 0) for key in set(pins)))
+
+
 class OfferTests(SynchronousTestCase):
     """A cache that has used up its share follows what clients send."""
 

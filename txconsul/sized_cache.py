@@ -44,6 +44,7 @@ class Budget:
 
     @ivar bytes_max: the limit; 0 switches the caches off. See L{change}.
     @ivar size: the bytes of all caches.
+    @ivar pinned_bytes: those of pinned entries, which are the data of proxies. See L{SizedCache.pin}.
     @ivar caches: all of them. Several may have the same name.
     @ivar extra_bytes: returns what is added to the limit.
     @ivar trim_later: called if more must be evicted than one call may do. It should call L{trim} in a later turn.
@@ -52,7 +53,7 @@ class Budget:
 
     def __init__(self, bytes_max: int = CLIENT_BYTES) -> None:
         self.bytes_max = bytes_max
-        self.size = 0
+        self.size = self.pinned_bytes = 0
         self.caches: list[SizedCache[Any, Any]] = []
         self.extra_bytes: Callable[[], int] = int
         self.trim_later: Callable[[], object] = lambda: None
@@ -66,6 +67,17 @@ class Budget:
         """The present limit, with the extra bytes."""
         return self.bytes_max + self.extra_bytes()
 
+    @property
+    def room(self) -> int:
+        """The limit of the entries that are not pinned. They keep half of L{limit}, however much is pinned."""
+        limit = self.limit
+        return max(limit - self.pinned_bytes, limit // 2)
+
+    @property
+    def is_exceeded(self) -> bool:
+        """Whether entries should be evicted."""
+        return self.size - self.pinned_bytes > self.room
+
     def change(self, bytes_max: int) -> None:
         """Set another limit, and evict what exceeds it."""
         self.bytes_max = bytes_max
@@ -73,20 +85,20 @@ class Budget:
 
     def trim(self) -> None:
         """Evict the oldest entries until the rest fits, or is in use."""
-        limit = self.limit
-        if self.size <= limit or self._is_trimming:
+        room = self.room
+        if self.size - self.pinned_bytes <= room or self._is_trimming:
             return
         reserved = self.bytes_max * RESERVED_SHARE
         caches = self.caches
         self._is_trimming = True
         try:
             for _ in range(EVICTIONS_MAX):
-                if self.size <= limit:
+                if self.size - self.pinned_bytes <= room:
                     return
                 caches = [
                     cache
                     for cache in caches
-                    if (cache.size > reserved or not cache._is_reserved)
+                    if (cache.size - cache._pinned_bytes > reserved or not cache._is_reserved)
                     and cache.size > cache._bytes_min
                     and cache._slots
                 ]
@@ -126,6 +138,9 @@ class SizedCache(Generic[K, V]):
         "_is_in_use",
         "_is_reserved",
         "_on_evicted",
+        "_pinned",
+        "_pinned_bytes",
+        "_pins",
         "_share",
         "_slots",
         "_values",
@@ -158,7 +173,7 @@ class SizedCache(Generic[K, V]):
         """
         self.name = name
         self.budget = budget
-        self.size = self.hits = self.evictions = self._ignored = 0
+        self.size = self.hits = self.evictions = self._ignored = self._pinned_bytes = 0
         self._share = share
         self._bytes_min = bytes_min
         self._is_reserved = is_reserved
@@ -166,11 +181,19 @@ class SizedCache(Generic[K, V]):
         self._on_evicted = on_evicted
         self._values: dict[K, V] = {}
         self._slots: OrderedDict[K, _Slot] = OrderedDict()  # finding the first key of a dict gets slow with deletions
+        #: The slots of pinned entries are here instead, so that no search for an entry to evict visits them.
+        self._pinned: dict[K, _Slot] = {}
+        #: How often each key is pinned.
+        self._pins: dict[K, int] = {}
         self.get: Callable[[K], V | None] = self._values.get
         budget.caches.append(self)
 
     def __len__(self) -> int:
         return len(self._values)
+
+    def count_unpinned(self) -> int:
+        """Count the entries that are not pinned."""
+        return len(self._slots)
 
     def items(self) -> Iterable[tuple[K, V]]:
         """The keys and values, in a new list."""
@@ -190,13 +213,15 @@ class SizedCache(Generic[K, V]):
             self.pop(key)
         size += ENTRY_BYTES
         budget = self.budget
-        if size > budget.bytes_max * LARGEST_SHARE and self._is_too_large(value, size):
+        if size > budget.bytes_max // 2 and self._is_too_large(value, size):
             return False
         budget._uses += 1
         self._values[key] = value
         self._slots[key] = _Slot(size, budget._uses)
         self.size += size
         budget.size += size
+        if self._pins and key in self._pins:
+            self._pin_slot(key)
         if budget.size <= budget.bytes_max:
             return True
         budget.trim()
@@ -228,20 +253,25 @@ class SizedCache(Generic[K, V]):
         """Add to the size of an entry, if it is cached. @param size: may be negative."""
         slot = self._slots.get(key)
         if slot is None:
-            return
+            if key not in self._pinned:
+                return
+            slot = self._pinned[key]
+            self._count_pinned(size)
         slot.size += size
         self.size += size
         budget = self.budget
         budget.size += size
         if size <= 0:
             return
-        if slot.size > budget.bytes_max * LARGEST_SHARE and self._is_too_large(self._values[key], slot.size):
-            self._evict(key)
-        elif budget.size > budget.bytes_max:
+        if slot.size > budget.bytes_max // 2:
+            self.release(key)
+        if budget.size > budget.bytes_max:
             budget.trim()
 
     def touch(self, key: K) -> None:
         """Make an entry the last to be evicted."""
+        if self._pinned and key in self._pinned:
+            return
         self._slots.move_to_end(key)
         self.budget._uses = self._slots[key].use = self.budget._uses + 1
 
@@ -251,6 +281,24 @@ class SizedCache(Generic[K, V]):
         if slot is not None and self._is_too_large(self._values[key], slot.size):
             self._evict(key)
 
+    def pin(self, key: K) -> None:
+        """Evict no present or later entry with a key, until L{unpin} was called as often. See L{Budget.room}."""
+        self._pins[key] = self._pins.get(key, 0) + 1
+        if key in self._slots:
+            self._pin_slot(key)
+
+    def unpin(self, key: K) -> None:
+        """Undo one call of L{pin}. This evicts nothing in the present turn."""
+        self._pins[key] -= 1
+        if self._pins[key]:
+            return
+        del self._pins[key]
+        if key in self._pinned:
+            self._slots[key] = self._take_pinned(key)
+            self.touch(key)
+            if self.budget.is_exceeded:
+                self.budget.trim_later()
+
     def hold(self, size: int) -> Held:
         """Count memory that entries share, for as long as the result exists."""
         return Held(self, size)
@@ -259,18 +307,20 @@ class SizedCache(Generic[K, V]):
         """Remove an entry, and return its value; None if there is none."""
         slot = self._slots.pop(key, None)
         if slot is None:
-            return None
+            if key not in self._pinned:
+                return None
+            slot = self._take_pinned(key)
         self.size -= slot.size
         self.budget.size -= slot.size
         return self._values.pop(key)
 
     def clear(self) -> None:
         """Remove all entries."""
-        for key in [*self._slots]:
+        for key in [*self._values]:
             self.pop(key)
 
     def take_all(self) -> Iterable[V]:
-        """Remove all entries in constant time, from a cache that holds no other memory. Iterating frees them."""
+        """Remove all entries in constant time, from a cache without pins or held memory. Iterating frees them."""
         values, slots = self._values, self._slots
         self._values, self._slots = {}, OrderedDict()
         self.get = self._values.get
@@ -288,6 +338,19 @@ class SizedCache(Generic[K, V]):
             self.touch(key)
         return False
 
+    def _pin_slot(self, key: K) -> None:
+        slot = self._pinned[key] = self._slots.pop(key)
+        self._count_pinned(slot.size)
+
+    def _take_pinned(self, key: K) -> _Slot:
+        slot = self._pinned.pop(key)
+        self._count_pinned(-slot.size)
+        return slot
+
+    def _count_pinned(self, size: int) -> None:
+        self._pinned_bytes += size
+        self.budget.pinned_bytes += size
+
     def _evict(self, key: K) -> None:
         value = self._values[key]
         self.pop(key)
@@ -296,7 +359,10 @@ class SizedCache(Generic[K, V]):
             self._on_evicted(value)
 
     def _is_too_large(self, value: V, size: int) -> bool:
-        is_large = size > max(self.budget.limit * LARGEST_SHARE, self._bytes_min)
+        budget = self.budget
+        if size <= budget.bytes_max // 2:
+            return False
+        is_large = size > max(min(budget.limit * LARGEST_SHARE, budget.room), self._bytes_min)
         return is_large and not (self._is_in_use is not None and self._is_in_use(value))
 
     def _oldest_use(self) -> int:

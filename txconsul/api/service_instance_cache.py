@@ -57,6 +57,9 @@ class RenderedInstances:
         if weigh(instance) > PIECE_BYTES:
             return value
         data = Raw(json.encode(value))
+        budget = self._cache.budget
+        if budget.size > budget.bytes_max and budget.is_exceeded:  # all else is in use, so this would be evicted
+            return data
         size = text_size(len(data)) + (_ENTRY_BYTES if self._has_state else instance_bytes(instance, len(data) // 2))
         self._cache.offer((to_json, id(instance)), (instance, data), size)
         return data

@@ -31,8 +31,8 @@ from txconsul.caching.entry import (
 )
 from txconsul.sized_cache import Budget, SizedCache
 
-#: The most entries. Beyond that, the least recently used one is removed. Each may have an open blocking query at a
-#: server.
+#: The most entries beside those of proxies. Beyond that, the least recently used one is removed. Each may have an open
+#: blocking query at a server.
 ENTRIES_MAX = 16384
 
 #: A response without changes that arrives sooner than this was not from a blocking query.
@@ -91,6 +91,7 @@ class Cache:
         kind)}, C{("fetch_error", kind)}, of those C{("fetch_refused", kind)}, and C{("evict_expired", "")}.
     @param is_pinned: whether an entry must not be evicted.
     @param on_evicted: called after an eviction, which another cache may cause. There may be new outputs then.
+    @param on_proxy_use: called with an entry of a proxy when requests have come or gone, and when it is removed.
     """
 
     def __init__(
@@ -101,6 +102,7 @@ class Cache:
         is_pinned: Callable[[CacheEntry], bool],
         on_evicted: Callable[[], object] = lambda: None,
         entries_max: int = ENTRIES_MAX,
+        on_proxy_use: Callable[[CacheEntry], object] = lambda entry: None,
     ) -> None:
         self.limits = limits
         self.counts: Counter[tuple[str, str]] = Counter()
@@ -108,6 +110,7 @@ class Cache:
         self._entries_max = entries_max
         self._is_pinned = is_pinned
         self._on_evicted = on_evicted
+        self._on_proxy_use = on_proxy_use
         self._entries: SizedCache[Hashable, CacheEntry] = SizedCache(
             "agent_cache", budget, is_reserved=False, is_in_use=self._is_in_use, on_evicted=self._evict
         )
@@ -155,12 +158,16 @@ class Cache:
                 self._schedule_fetch(entry, now, now)
             self.counts["hit", kind.name] += 1
             self._entries.hits += 1
+            if is_for_proxy:
+                self._on_proxy_use(entry)
             return entry.response(True, now)
         self.counts["miss_block" if kind.blocks and options.min_index else "miss_new", kind.name] += 1
         waiter = WaitingRequest(entry, options)
         entry.waiters[waiter] = None
+        if is_for_proxy:
+            self._on_proxy_use(entry)
         if is_new:
-            if len(self._entries) >= self._entries_max:
+            if self._entries.count_unpinned() >= self._entries_max:
                 self._entries.evict_oldest()
             self._entries.put(key, entry, size)
         self._schedule_fetch(entry, now, now)
@@ -184,7 +191,7 @@ class Cache:
     def remove_waiter(self, waiter: WaitingRequest) -> None:
         """Remove a waiting request that was cancelled."""
         waiter.entry.waiters.pop(waiter, None)
-        self._entries.release(waiter.entry.key)
+        self._keeps(waiter.entry)
 
     def waiting(self) -> list[WaitingRequest]:
         """All waiting requests."""
@@ -387,6 +394,8 @@ class Cache:
 
     def _keeps(self, entry: CacheEntry) -> bool:
         """Whether an entry stays, after its requests have got their responses."""
+        if entry.is_for_proxy:
+            self._on_proxy_use(entry)
         self._entries.release(entry.key)
         return self._entries.get(entry.key) is entry
 
@@ -400,6 +409,9 @@ class Cache:
 
     def _remove_entry(self, entry: CacheEntry, error: Exception | None) -> None:
         self._entries.pop(entry.key)
+        if entry.is_for_proxy:
+            entry.is_for_proxy = False
+            self._on_proxy_use(entry)
         del self._by_retention[entry.kind.retention_seconds][entry]
         entry.awaits_stored = False
         entry.value = None  # a timer or a cancelled fetch may still refer to the entry

@@ -55,6 +55,11 @@ def cached_reply(method: str) -> IndexedReply | None:
     return form if type(METHODS[method]) is Read and type(form) is IndexedReply and form.has_chunks else None
 
 
+def result_key(method: str, request: ReadRequest, token: str) -> _Key:
+    """Return the key of a result that is only for one token."""
+    return method, request_bytes(without_options(request)), token
+
+
 class ResultCache:
     """
     The results of one agent. All tokens that get the whole result of a request share one entry.
@@ -78,7 +83,7 @@ class ResultCache:
 
     def start(self, form: IndexedReply, method: str, request: ReadRequest, token: str) -> PendingRead:
         """Prepare a call of a server with the last result of the same request. @param form: see L{cached_reply}."""
-        key: _Key = (method, request_bytes(without_options(request)), token)
+        key = result_key(method, request, token)
         last = self._results.get(key) or self._results.get((method, key[1], None))
         if last is not None and not request.options.min_query_index:
             return PendingRead(self, form, key, last.manifest, last.chunks)

@@ -20,8 +20,9 @@ ROOTS = "/v1/agent/connect/ca/roots"
 class BudgetTests(SynchronousTestCase):
     """A server and a client agent, with ACLs."""
 
-    def start(self, **cache) -> None:
-        self.cluster = MemoryCluster(clients=1, configuration={"acl": ACL, "cache": cache}).start()
+    def start(self, streams=True, **cache) -> None:
+        configuration = {"acl": ACL, "cache": cache, "use_streaming_backend": streams}
+        self.cluster = MemoryCluster(clients=1, configuration=configuration).start()
         self.addCleanup(self.cluster.stop)
         self.server, self.client = self.cluster["server1"], self.cluster["client1"]
         self.register("a")
@@ -42,8 +43,14 @@ class BudgetTests(SynchronousTestCase):
         """The caches that have entries."""
         return {cache.name for cache in agent.agent.budget.caches if len(cache)}
 
-    def read_as_proxy(self):
-        request = ServiceSpecificRequest(datacenter="dc1", service_name="web", options=QueryOptions(use_cache=True))
+    def register_proxy(self) -> None:
+        proxy = {"Name": "p", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "api"}}
+        self.client.ask("PUT", "/v1/agent/service/register", proxy)
+        self.client.agent._requests.proxy_tokens.add("p", ROOT)
+
+    def read_as_proxy(self, name="web", index=0):
+        options = QueryOptions(use_cache=True, min_query_index=index)
+        request = ServiceSpecificRequest(datacenter="dc1", service_name=name, options=options)
         return self.client.agent.cache.call(
             health_service_nodes.name, request, Context(token=ROOT, source=PROXY_SOURCE)
         )
@@ -108,9 +115,7 @@ class BudgetTests(SynchronousTestCase):
     def test_neverEvicted(self) -> None:
         """Roots, certificates and the data of a registered proxy outlast a flood, until the proxy is deregistered."""
         self.start(max_bytes=SMALL)
-        proxy = {"Name": "p", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "api"}}
-        self.client.ask("PUT", "/v1/agent/service/register", proxy)
-        self.client.agent._requests.proxy_tokens.add("p", ROOT)
+        self.register_proxy()
         self.cluster.result(self.read_as_proxy())
         leaf = self.client.ask("GET", "/v1/agent/connect/ca/leaf/api").json()
         self.flood(self.client)
@@ -123,6 +128,36 @@ class BudgetTests(SynchronousTestCase):
         self.client.ask("PUT", "/v1/agent/service/deregister/p")
         self.client.agent.budget.trim()
         self.assertEqual(len(self.client.agent.cache), 1)
+
+    def test_besideProxy(self) -> None:
+        """A proxy whose data exceeds the budget evicts nothing else, whichever caches have that data."""
+        for streams, is_registered in ((True, True), (False, True), (True, False)):
+            self.start(streams, max_bytes=SMALL)
+            if is_registered:
+                self.register_proxy()
+            self.client.ask("GET", "/v1/health/service/web?cached")
+            for number in range(50):
+                self.read_as_proxy(f"s{number}", index=0 if is_registered else 1000)
+            self.cluster.advance(1)
+            self.assertGreater(self.client.agent.budget.size, 2 * SMALL)
+            self.assertEqual([cache.name for cache in self.client.agent.budget.caches if cache.evictions], [])
+            self.server.kill()
+            self.cluster.advance(1)
+            self.assertEqual(self.client.ask("GET", "/v1/health/service/web?cached").headers["x-cache"], "HIT")
+
+    def test_proxyEnds(self) -> None:
+        """The caches return to their budget when a proxy is deregistered and its queries have ended."""
+        self.start(max_bytes=SMALL)
+        self.register_proxy()
+        reads = [self.read_as_proxy(f"s{number}", index=number % 2 * 1000) for number in range(20)]
+        self.cluster.advance(1)
+        self.client.ask("PUT", "/v1/agent/service/deregister/p")
+        for read in reads:
+            read.addErrback(lambda _: None).cancel()
+        self.cluster.advance(1)
+        budget = self.client.agent.budget
+        self.assertLessEqual(budget.size, SMALL)
+        self.assertEqual([cache.name for cache in budget.caches if cache._pins], [])
 
     def test_policiesOfToken(self) -> None:
         """A token has all its policies, also the denying one, although none of them can be cached."""

@@ -22,6 +22,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.agent.requests.proxy_data import ProxyData
 from txconsul.agent.requests.stored_entries import EntryStorage, Loaded, as_response, is_refusal
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
@@ -44,7 +45,7 @@ from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.read_responses import CacheStatus, ReadResponse, View
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.driver import Driver
+from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.catalog.query_execution import Execution
 from txconsul.endpoints.mesh import ca, intentions
 from txconsul.errors import (
@@ -122,7 +123,16 @@ class AgentCache:
         self._budget = budget
         self._is_proxy_token = is_proxy_token
         self._numbers = count()
-        self._core = Cache(limits, rng, self._budget, self._is_pinned, lambda: self._driver.schedule_drain())
+        self._slices = TimeSlicer(clock)
+        self._proxies = ProxyData(budget, is_proxy_token)
+        self._core = Cache(
+            limits,
+            rng,
+            budget,
+            self._is_pinned,
+            lambda: self._driver.schedule_drain(),
+            on_proxy_use=self._proxies.review,
+        )
         self._fetches: dict[int, Deferred[object]] = {}
         self._stored = None
         if stored is not None:
@@ -265,6 +275,10 @@ class AgentCache:
         if entry is not None and entry.kind.by_token and not entry.waiters and entry.lost_at is None:
             self._core.remove(entry, NoCachedResponse())
             self._driver.drain()
+
+    def release_token(self, token: str) -> None:
+        """Allow the eviction of what proxies have read with a token, since no registered one uses it any more."""
+        self._slices.run(self._proxies.release(token))
 
     def watch(
         self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""

@@ -72,6 +72,16 @@ def may_stream(request: ServiceSpecificRequest) -> bool:
     )
 
 
+def subscription_key(
+    request: ServiceSpecificRequest, datacenter: str, token: str
+) -> tuple[ServiceSpecificRequest, str]:
+    """Return the key of the subscription that serves a request."""
+    all_instances = ServiceSpecificRequest(
+        datacenter=datacenter, service_name=request.service_name, peer_name=request.peer_name, connect=request.connect
+    )
+    return all_instances, token
+
+
 class HealthStreams(Service):
     """A L{RequestForwarder} in front of another one, which gets every request that no subscription serves."""
 
@@ -174,13 +184,7 @@ class HealthStreams(Service):
 
     def _subscription(self, request: ServiceSpecificRequest, token: str) -> Subscription | None:
         """Return the subscription for a request, which may be new; None if there can be none now."""
-        all_instances = ServiceSpecificRequest(
-            datacenter=request.datacenter or self._configuration.datacenter,
-            service_name=request.service_name,
-            peer_name=request.peer_name,
-            connect=request.connect,
-        )
-        key = (all_instances, token)
+        key = subscription_key(request, request.datacenter or self._configuration.datacenter, token)
         subscription = self._subscriptions.get(key)
         if subscription is None:
             if self._is_stopped or self._is_full or self._clock.seconds() < self._paused_until:
@@ -228,7 +232,7 @@ class HealthStreams(Service):
 
     def _on_idle(self, subscription: Subscription) -> None:
         """While the caches are over their budget, do not keep it beyond this turn, unless a new request comes."""
-        if self._budget.size > self._budget.bytes_max and not self._is_stopped:
+        if self._budget.is_exceeded and not self._is_stopped:
             self._released[subscription] = None
             self._release_alarm.start(0.0)
 

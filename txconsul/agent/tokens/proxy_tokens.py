@@ -17,10 +17,12 @@ class ProxyTokens:
     that restarts during an outage of the servers needs the cached data.
 
     @param is_registered: whether the agent has a service with an ID.
+    @ivar on_unused: called with a token that has lost its last proxy.
     """
 
     def __init__(self, is_registered: Callable[[str], bool]) -> None:
         self._is_registered = is_registered
+        self.on_unused: Callable[[str], object] = lambda token: None
         #: By the ID of a proxy, and then by purpose.
         self._tokens: dict[str, dict[str, str]] = {}
         self._proxies: dict[str, set[_Use]] = {}
@@ -34,7 +36,7 @@ class ProxyTokens:
         if not self._is_registered(proxy_id):
             return
         tokens = self._tokens.setdefault(proxy_id, {})
-        if purpose in tokens:
+        if tokens.get(purpose, token) != token:
             self._remove_use(tokens[purpose], (proxy_id, purpose))
         tokens[purpose] = token
         self._proxies.setdefault(token, set()).add((proxy_id, purpose))
@@ -49,6 +51,7 @@ class ProxyTokens:
         self._proxies[token].remove(use)
         if not self._proxies[token]:
             del self._proxies[token]
+            self.on_unused(token)
 
     def has(self, token: str) -> bool:
         """Whether a registered proxy uses a token."""

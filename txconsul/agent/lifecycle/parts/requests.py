@@ -76,6 +76,8 @@ class RequestParts:
 
         responses = self._make_stored_responses(basic, cluster) if basic.stored.is_enabled else None
         self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has, responses)
+        self.proxy_tokens.on_unused = self.cache.release_token
+        basic.local.service_changed = self.proxy_tokens.service_changed  # until RegisteredProxies passes it on
         measure(self.cache, basic.metrics)
         self.contact = self._watch_servers(basic, cluster)
         self.signing = SigningContext(
