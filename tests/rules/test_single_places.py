@@ -31,6 +31,8 @@ ERROR_SEARCH = re.compile(
     r'|"tls: ?"(?! \+)|(?:"ACL not found"|ACLNotFound\.text) (?:not )?in '
     r'|(?:with\(|== |[A-Z] = )(?:"ACL not found"|ACLNotFound\.text)'
 )
+#: A test of whether the body of a response has parts.
+BODY_TYPE = re.compile(r"(?:isinstance|type)\(response\.body\b")
 #: An assignment to Raft's commit index.
 COMMIT_CHANGE = re.compile(r"(?:log\.|_known_)commit [-+]?= ")
 
@@ -87,6 +89,10 @@ class SinglePlaceTests(SynchronousTestCase):
         """Only L{txconsul.errors} searches a text for an unknown method, an unknown token or a failure of TLS."""
         hint = "use is_unknown_method, is_acl_not_found or is_tls_error of txconsul.errors"
         self.assertEqual(matching(ERROR_SEARCH.search), {"errors"}, hint)
+
+    def test_wholeBody(self):
+        """No reader treats a body in parts in its own way. The audit log only passes the parts on."""
+        self.assertEqual(matching(BODY_TYPE.search), {"http.streaming", "api.audit_log"}, "use whole_body")
 
     def test_commitIndex(self):
         """Only L{txconsul.raft.server_state} changes the commit index."""

@@ -9,6 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.steps import finish
+from txconsul.watches import change_detection
 from txconsul.watches.change_detection import BadResponse, ChangeDetector, Cursor
 from txconsul.watches.plan import parse
 from txconsul.watches.result_json import render
@@ -21,6 +23,33 @@ EVENTS = parse({"type": "event"})
 def events(*ids: str) -> bytes:
     """Return a response with these events."""
     return json.dumps([{"ID": one, "Name": "n"} for one in ids]).encode()
+
+
+class LongListTests(SynchronousTestCase):
+    """Lists that are converted element by element."""
+
+    def test_sameResult(self) -> None:
+        """The data, the cursor and the next request equal those of a short list, also if pieces split characters."""
+        for count in (0, 1, 3):
+            body = json.dumps([{"Key": f"a/<é€{n}", "Flags": 2**63} for n in range(count)], ensure_ascii=False).encode()
+            results = []
+            for size in (1, len(body)):
+                self.patch(change_detection, "_STEP_BYTES", size)
+                progress = ChangeDetector(KEYS)
+                change = finish(progress.process_in_steps(200, 7, body))
+                results.append((change.index, change.line, change.cursor, progress.next_params()))
+            self.assertEqual(*results)
+
+    def test_steps(self) -> None:
+        """Each element has a step of its own."""
+        body = json.dumps([{"Key": "a" * 100}] * 200).encode()
+        self.assertGreaterEqual(len([*ChangeDetector(KEYS).process_in_steps(200, 7, body)]), 200)
+
+    def test_invalid(self) -> None:
+        """An error at the end of the list is refused."""
+        start = json.dumps([{"Key": "a" * 100}] * 200).encode()[:-1]
+        for end in (b"", b"]]", b',"\xff"]', b"," + b"[" * 5000):
+            self.assertRaises(BadResponse, finish, ChangeDetector(KEYS).process_in_steps(200, 7, start + end))
 
 
 class ProgressTests(SynchronousTestCase):

@@ -96,7 +96,7 @@ def _serve_txn(api: API, call: RouteCall, request: Request) -> HTTPResponse | De
 
 
 def _with_409_on_errors(response: HTTPResponse, errors: Sequence[object] | None) -> HTTPResponse:
-    return HTTPResponse(409, response.head, response.body) if errors else response
+    return msgspec.structs.replace(response, status=409) if errors else response
 
 
 def _render_write(api: API, call: RouteCall, response: TxnResponse) -> HTTPResponse:

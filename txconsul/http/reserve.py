@@ -12,10 +12,12 @@ from twisted.python.failure import Failure
 
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse, status_line
+from txconsul.http.streaming import whole_body
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.net.tls.contexts import withhold_protocol
 from txconsul.net.tls.transport import TLSTransport
+from txconsul.steps import finish
 
 #: So many connections may wait for their request. With one more, the oldest is refused.
 RESERVED_CONNECTIONS = 16
@@ -92,7 +94,7 @@ class _Reserved(Protocol):
             self._reserve.respond(request).addCallback(self._on_response, request.method)
 
     def _on_response(self, response: HTTPResponse, method: bytes) -> None:
-        body = response.body if isinstance(response.body, bytes) else b""
+        body = finish(whole_body(response))
         head = b"%bConnection: close\r\nContent-Length: %d\r\n\r\n" % (response.head, len(body))
         self.finish(status_line(response.status) + head + (b"" if method == b"HEAD" else body))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from io import BytesIO
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -11,7 +12,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import CallLost, TakesTooLong
 from txconsul.http.response import HTTPResponse
-from txconsul.steps import RESPONSE_SLICE_SECONDS
+from txconsul.steps import RESPONSE_SLICE_SECONDS, Steps
 
 if TYPE_CHECKING:
     from txconsul.http.connection import HTTPConnection
@@ -37,6 +38,24 @@ def slices(body: B) -> Iterator[B]:
     """Yield a long body in slices. Those of a view are no copies."""
     for at in range(0, len(body), SLICE_BYTES):
         yield body[at : at + SLICE_BYTES]
+
+
+def whole_body(response: HTTPResponse) -> Steps[bytes]:
+    """
+    Return the body of a response for a reader in this process, with one step for each part.
+
+    Any JSON has parts if it is long enough. A stream whose parts must be waited for cannot be read in this way.
+    """
+    if isinstance(response.body, bytes):
+        return response.body
+    body = BytesIO()  # joining the parts would copy all of them in one step
+    try:
+        for part in response.body:
+            body.write(part)
+            yield
+    finally:
+        close(response.body)
+    return body.getvalue()
 
 
 class Streaming:

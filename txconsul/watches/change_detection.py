@@ -10,14 +10,19 @@ Source: Consul's documentation of blocking queries, and of watches.
 
 from __future__ import annotations
 
+import codecs
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from io import BytesIO
 from typing import TYPE_CHECKING, NamedTuple
 
 from txconsul.backoff import Backoff
 from txconsul.errors import TxconsulError
+from txconsul.language.jsonstream import elements
+from txconsul.language.jsontext import BadJSONText
+from txconsul.steps import Steps, finish
 from txconsul.watches.result_json import render
 
 if TYPE_CHECKING:
@@ -25,6 +30,8 @@ if TYPE_CHECKING:
 
 #: The pauses after failed requests. The first and the longest are those of C{consul watch}.
 RETRY = Backoff(5.0, 180.0)
+#: A longer list is read in pieces of this size, and converted element by element.
+_STEP_BYTES = 1 << 14
 
 
 class BadResponse(TxconsulError):
@@ -61,12 +68,14 @@ class WatchUpdate:
     New data for the handler.
 
     @ivar index: the response's; 0 if changes are detected by hash.
-    @ivar data: in the form that handlers expect.
+    @ivar data: in the form that handlers expect. A list that was processed in steps has only C{line}.
+    @ivar line: the data as JSON with a newline.
     @ivar cursor: to be stored after the handler was called.
     """
 
     index: int
     data: object
+    line: bytes
     cursor: Cursor
 
 
@@ -97,7 +106,7 @@ class ChangeDetector:
 
         @param index: its X-Consul-Index.
         @return: the new data, or None if nothing changed.
-        @raise BadAnswer: it is invalid. Call L{failed} then.
+        @raise BadResponse: it is invalid. Call L{failed} then.
         """
         data = self._parse_response(status, body)
         if self._plan.by_hash:
@@ -105,13 +114,31 @@ class ChangeDetector:
             if not self._hash:
                 raise BadResponse("the agent's response has no ContentHash to wait with")
             self._failures = 0
-            return self._detect_change(0, data)
+            return finish(self._detect_change(0, data, [render(data)]))
+        index = self._advance_index(index)
+        if self._plan.is_events:
+            return self._new_events(index, data)
+        return finish(self._detect_change(index, data, [render(data)]))
+
+    def process_in_steps(self, status: int, index: int, body: bytes) -> Steps[WatchUpdate | None]:
+        """
+        Process a response as L{response_received} does, with a step for each element of a long list.
+
+        The plan must convert each element by itself, as the plans of configured watches do.
+        """
+        is_long_list = status == 200 and len(body) > _STEP_BYTES and body.startswith(b"[")
+        if not is_long_list or self._plan.single or self._plan.is_events:
+            return self.response_received(status, index, body)
+        return (yield from self._detect_change(self._advance_index(index), None, self._render_elements(body)))
+
+    def _advance_index(self, index: int) -> int:
+        """Note the index of a valid response, and return the one for the handler."""
         self._failures = 0
         index = max(index, 1)  # a request with index 0 would not block
         # After a restore the index may be lower. Then the next request must not wait for the old one. With the same
         # index the data may differ too, since the token's permissions may have changed.
         self._index = index if index >= self._index or self._plan.is_events else 0
-        return self._new_events(index, data) if self._plan.is_events else self._detect_change(index, data)
+        return index
 
     def failed(self) -> float:
         """
@@ -136,17 +163,37 @@ class ChangeDetector:
             if not isinstance(data, list) or not data:
                 raise BadResponse("the agent's response is not a list")
             data = data[0]
+        return self._convert(data)
+
+    def _render_elements(self, body: bytes) -> Iterator[bytes]:
+        """Yield the handler's JSON for a list in parts. Only one element at a time is decoded."""
+        pieces = (body[at : at + _STEP_BYTES] for at in range(0, len(body), _STEP_BYTES))
+        yield b"["
+        try:
+            for number, element in enumerate(elements(codecs.iterdecode(pieces, "utf-8", "surrogatepass"))):
+                yield (b"," if number else b"") + render(self._convert([element]))[1:-1]
+        except (BadJSONText, ValueError) as error:
+            raise BadResponse(f"the agent's response is not JSON: {error}") from None
+        yield b"]"
+
+    def _convert(self, data: object) -> object:
         try:
             return self._plan.shape(data)
         except (TypeError, AttributeError, LookupError, RecursionError) as error:
             raise BadResponse(f"unexpected format of the agent's response: {error}") from None
 
-    def _detect_change(self, index: int, data: object) -> WatchUpdate | None:
-        cursor = Cursor(hashlib.sha256(render(data)).hexdigest())
+    def _detect_change(self, index: int, data: object, parts: Iterable[bytes]) -> Steps[WatchUpdate | None]:
+        digest, line = hashlib.sha256(), BytesIO()
+        for part in parts:
+            digest.update(part)
+            line.write(part)
+            yield
+        cursor = Cursor(digest.hexdigest())
         if cursor == self._cursor:
             return None
         self._cursor = cursor
-        return WatchUpdate(index, data, cursor)
+        line.write(b"\n")
+        return WatchUpdate(index, data, line.getvalue(), cursor)
 
     def _new_events(self, index: int, data: object) -> WatchUpdate | None:
         """The events after the last reported one; all, if the agent no longer has that one."""
@@ -157,4 +204,4 @@ class ChangeDetector:
         if before.digest and not new:
             return None
         self._cursor = Cursor("events", ids[-1] if ids else before.event)
-        return WatchUpdate(index, new, self._cursor)
+        return WatchUpdate(index, new, render(new) + b"\n", self._cursor)

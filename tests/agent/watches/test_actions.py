@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet import reactor
 from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.task import Clock
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 from twisted.web.resource import Resource
@@ -19,7 +21,7 @@ from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.watches.change_detection import Cursor, WatchUpdate
 
-CHANGE = WatchUpdate(7, {"a": ["<"]}, Cursor("d"))
+CHANGE = WatchUpdate(7, None, b'{"a":["\\u003c"]}\n', Cursor("d"))
 
 
 class Received(Resource):
@@ -45,7 +47,8 @@ class ProgramTests(TestCase):
     def run_handler(self, **values: Any) -> Deferred[bool]:
         """Run the handler of this configuration."""
         watch = configured_watches([{"type": "nodes", **values}])[0]
-        return Deferred.fromCoroutine(handler_of(watch, program_starter(reactor), None)(CHANGE))  # type: ignore[arg-type]
+        network = SimpleNamespace(clock=Clock())
+        return Deferred.fromCoroutine(handler_of(watch, program_starter(reactor), network)(CHANGE))  # type: ignore[arg-type]
 
     async def test_words(self) -> None:
         """A program gets one line of JSON, and the index."""

@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
+from txconsul.errors import CallLost
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.watches.change_detection import Cursor, WatchUpdate
@@ -89,6 +90,34 @@ class WatcherTests(WatchingCase):
         self.assertEqual(job.status(0).state, "ok")
         self.watch()
         self.assertEqual(self.watchers.jobs, [])
+
+    def test_bodyInParts(self) -> None:
+        """The handler gets all parts of a long body. They are not read in one turn if they take long."""
+
+        def parts():
+            for part in (b'{"a":[],', b'"b":[]}'):
+                self.clock.rightNow += 1
+                yield part
+
+        self.watch(SERVICES)
+        self.watchers.startService()
+        self.asked[-1][1].callback(HTTPResponse(200, body=parts()))
+        self.assertEqual(self.changes, [])
+        self.clock.advance(0)
+        self.assertEqual(self.changes[0][0].line, b'{"a":[],"b":[]}\n')
+
+    def test_bodyEndsEarly(self) -> None:
+        """If a later part cannot be made, the query is repeated, and the handler is not called."""
+
+        def parts():
+            yield b"{}"
+            raise CallLost("closed")
+
+        self.watch(SERVICES)
+        self.watchers.startService()
+        self.asked[-1][1].callback(HTTPResponse(200, body=parts()))
+        self.clock.advance(10)
+        self.assertEqual((self.changes, len(self.asked)), ([], 2))
 
     def test_handlerHangs(self) -> None:
         """A query may wait for long, but a handler that does not end keeps later changes from being handled."""

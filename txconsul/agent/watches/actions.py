@@ -18,12 +18,13 @@ from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
 from txconsul.children import CannotStartProgram, input_file
+from txconsul.driver import TimeSlicer
+from txconsul.http.streaming import slices
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.net.http import USER_AGENT
 from txconsul.records.health import PASSING
 from txconsul.watches.change_detection import WatchUpdate
-from txconsul.watches.result_json import render
 
 if TYPE_CHECKING:
     from txconsul.watches.plan import HTTPHandler
@@ -44,16 +45,18 @@ def handler_of(watch: ConfiguredWatch, start: Start, network: INetwork) -> Handl
     words = list(watch.program)
     if watch.shell:
         words = [os.environ.get("SHELL") or "/bin/sh", "-c", *words]
-    return _program_handler(words, start)
+    return _program_handler(words, start, TimeSlicer(network.clock))
 
 
-def _program_handler(words: list[str], start: Start) -> Handler:
+def _program_handler(words: list[str], start: Start, slicer: TimeSlicer) -> Handler:
     command = " ".join(words)
     failed = "Failed to run watch handler: watch_handler={handler} error={error}"
 
     async def run(change: WatchUpdate) -> bool:
         output = OutputTail(OUTPUT_BYTES_MAX)
-        with input_file(render(change.data) + b"\n") as stdin:
+        with input_file(b"") as stdin:
+            await slicer.run(map(stdin.write, slices(change.line)))
+            stdin.seek(0)
             try:
                 program = start(words, output, stdin=stdin, environment={"CONSUL_INDEX": str(change.index)})
             except CannotStartProgram as error:
@@ -92,7 +95,7 @@ def _http_handler(handler: HTTPHandler, network: INetwork) -> Handler:
             handler.url,
             method=handler.method,
             headers=headers,
-            body=(render(change.data) + b"\n").decode(),
+            body=change.line.decode(),
             timeout=handler.timeout,
             output_size_max=OUTPUT_BYTES_MAX,
             redirects=False,

@@ -15,10 +15,12 @@ from txconsul.agent.timers import cancel
 from txconsul.agent.watches.actions import Handler
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
+from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.http.streaming import whole_body
 from txconsul.metrics.jobs import Job
 from txconsul.watches.change_detection import RETRY, ChangeDetector, Cursor, WatchUpdate
 
@@ -53,6 +55,7 @@ class Watcher:
         self._handler = handler
         self._cursors = cursors
         self._clock = clock
+        self._slices = TimeSlicer(clock)
         self._progress = ChangeDetector(watch.plan, Cursor() if watch.repeat_at_start else cursors.find(watch.key))
         self._task: Deferred[None] | None = None
         self._is_handled = True
@@ -98,8 +101,9 @@ class Watcher:
         headers = {b"x-consul-token": plan.token.encode("latin-1", "replace")} if plan.token else {}
         result = self._ask(Request(b"GET", target.encode("ascii"), headers, "watch"))
         response = await result if isinstance(result, Deferred) else result
-        body = response.body if isinstance(response.body, bytes) else b""
-        return self._progress.response_received(response.status, _consul_index(response.head), body)
+        body = await self._slices.run(whole_body(response))
+        index = _consul_index(response.head)
+        return await self._slices.run(self._progress.process_in_steps(response.status, index, body))
 
 
 def _consul_index(head: bytes) -> int:

@@ -29,6 +29,7 @@ from txconsul.endpoints.operator import cluster, status
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.http.streaming import whole_body
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.language.go.time import pack_time, unpack_time
@@ -38,6 +39,7 @@ from txconsul.records.member import STATUS_WORDS
 from txconsul.records.operator import raft
 from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotConfiguration, AutopilotSetConfigRequest
 from txconsul.rpc_api.methods import METHOD_NAMES
+from txconsul.steps import finish
 
 
 def _render_autopilot(api: API, call: RouteCall, config: AutopilotConfig) -> HTTPResponse:
@@ -93,8 +95,7 @@ def _render_health(api: API, call: RouteCall, reply: raft.AutopilotHealthReply) 
     response = json_value(api.settings, health, call.pretty)
     if reply.healthy:
         return response
-    assert isinstance(response.body, bytes)
-    return text_response(api.settings, 429, response.body.decode())
+    return text_response(api.settings, 429, finish(whole_body(response)).decode())
 
 
 _UNCHANGED_FIELDS = tuple(
