@@ -145,12 +145,23 @@ class ResultCacheTests(SynchronousTestCase):
         self.call([instance(2)])
         self.assertEqual(decoded(read, reply(ReadResponse(1, rows), read.validator)).value, rows)
 
+    def test_sharedResult(self) -> None:
+        """A result counts once, for as long as any call waits with it."""
+        self.call([instance(1)])
+        waiting = [self.start(BLOCKING)]
+        size = self.cache.waiting_bytes
+        waiting += [self.start(BLOCKING), self.start(BLOCKING)]
+        del waiting[0]
+        self.assertEqual(self.cache.waiting_bytes, size)
+
     def test_blockingQueries(self) -> None:
         """The results that waiting calls refer to are limited too."""
         self.call([instance(1)])
         self.cache = ResultCache(Budget(4 * self.cache._results.size))
-        self.call([instance(1)])
-        waiting = [self.start(BLOCKING) for _ in range(3)]
+        waiting = []
+        for number in (1, 2, 3):
+            self.call([instance(number)])
+            waiting.append(self.start(BLOCKING))
         self.assertEqual([read.validator == NO_CHUNKS for read in waiting], [False, False, True])
         waiting.clear()
         self.assertEqual(self.cache.waiting_bytes, 0)

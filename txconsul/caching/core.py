@@ -21,6 +21,7 @@ from random import Random
 from msgspec import Struct
 
 from txconsul.caching.entry import (
+    WATCH_INDEX_MIN,
     CachedResponse,
     CachedType,
     CacheEntry,
@@ -158,6 +159,8 @@ class Cache:
                 self._schedule_fetch(entry, now, now)
             self.counts["hit", kind.name] += 1
             self._entries.hits += 1
+            if options.min_index >= WATCH_INDEX_MIN:
+                entry.watched_at = now
             if is_for_proxy:
                 self._on_proxy_use(entry)
             return entry.response(True, now)
@@ -185,6 +188,8 @@ class Cache:
     def on_timeout(self, waiter: WaitingRequest, now: float) -> CachedResponse | None:
         """A waiting request timed out: return the present response, if there is one."""
         response = waiter.entry.response(False, now) if waiter.entry.index else None
+        if waiter.options.min_index >= WATCH_INDEX_MIN:
+            waiter.entry.watched_at = now
         self.remove_waiter(waiter)
         return response
 
@@ -459,6 +464,8 @@ class Cache:
         if waiters:
             for waiter in waiters:
                 del entry.waiters[waiter]
+                if waiter.options.min_index >= WATCH_INDEX_MIN:
+                    entry.watched_at = now
             self._output.append(Deliver(tuple(waiters), entry.response(hit, now)))
 
     def _deliver_error(self, entry: CacheEntry, error: Exception) -> None:

@@ -26,6 +26,8 @@ RETRY = Backoff(2.0, 60.0, jitter=1.0)
 #: The longest wait with an index from before a restore. Without any wait, clients would poll in a busy loop while the
 #: leader still has the old state.
 LOST_INDEX_SECONDS = 1.0
+#: A request with at least this index is taken for one of a watch. Clients also send 1 for a single read.
+WATCH_INDEX_MIN = 2
 
 
 def limit_wait(seconds: float, min_index: int, index: int, peak_index: int) -> float:
@@ -127,6 +129,7 @@ class CacheEntry:
     @ivar held_until: no fetch starts before this time.
     @ivar lost_at: when the background fetch started to fail.
     @ivar failures: consecutive ones.
+    @ivar watched_at: when a watch last got its response.
     @ivar watchers: notified once when the response changes.
     @ivar on_removed: notified when the entry is removed.
     """
@@ -157,6 +160,7 @@ class CacheEntry:
         "used_at",
         "value",
         "waiters",
+        "watched_at",
         "watchers",
     )
 
@@ -180,6 +184,7 @@ class CacheEntry:
         self.lost_at: float | None = None
         self.failures = 0
         self.used_at = now
+        self.watched_at = -math.inf
         self.waiters: dict[WaitingRequest, None] = {}
         self.watchers: dict[Callable[[], object], None] = {}
         self.on_removed: Callable[[], object] | None = None

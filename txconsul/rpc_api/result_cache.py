@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
+from weakref import ref
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -46,6 +47,7 @@ class _Result(Struct):
     manifest: bytes
     chunks: _Chunks
     view: View
+    awaited: ref[_Awaited] | None = None
 
 
 @cache
@@ -68,7 +70,7 @@ class ResultCache:
         them, and would visit a million at once.
     @ivar drop: removes a result, if it is cached.
     @ivar waiting_bytes: the bytes of the results that blocking queries refer to. They stay in memory even if they are
-        dropped here, so they have a limit of their own: half of the budget.
+        dropped here, so they have a limit of their own: half of the budget. Each counts once.
     """
 
     def __init__(self, budget: Budget, count_rows: Callable[[int], object] = lambda rows: None) -> None:
@@ -87,10 +89,17 @@ class ResultCache:
         last = self._results.get(key) or self._results.get((method, key[1], None))
         if last is not None and not request.options.min_query_index:
             return PendingRead(self, form, key, last.manifest, last.chunks)
-        if last is None or self.waiting_bytes + last.view.size > self._budget.bytes_max // 2:
+        if last is None or (awaited := self._count_as_awaited(last)) is None:
             return PendingRead(self, form, key, NO_CHUNKS, {})
-        self.waiting_bytes += last.view.size
-        return _BlockingRead(self, form, key, last.manifest, last.chunks, last.view.size)
+        return _BlockingRead(self, form, key, last.manifest, last.chunks, awaited)
+
+    def _count_as_awaited(self, result: _Result) -> _Awaited | None:
+        """Add a result to L{waiting_bytes}, unless it counts already. Return None if it does not fit."""
+        awaited = None if result.awaited is None else result.awaited()
+        if awaited is None and self.waiting_bytes + result.view.size <= self._budget.bytes_max // 2:
+            awaited = _Awaited(self, result.view.size)
+            result.awaited = ref(awaited)
+        return awaited
 
     def find(self, key: _Key, manifest: bytes) -> _Result | None:
         """The cached result, if it has this manifest. It then counts as used."""
@@ -199,7 +208,17 @@ class PendingRead(Struct, eq=False):
 class _BlockingRead(PendingRead):
     """A call that may wait for minutes. The size of the last result counts meanwhile."""
 
-    _size: int
+    _awaited: _Awaited
+
+
+class _Awaited:
+    """The size of a result, which counts until the last blocking query that shares this object is freed."""
+
+    __slots__ = ("__weakref__", "_cache", "_size")
+
+    def __init__(self, cache: ResultCache, size: int) -> None:
+        self._cache, self._size = cache, size
+        cache.waiting_bytes += size
 
     def __del__(self) -> None:
         self._cache.waiting_bytes -= self._size

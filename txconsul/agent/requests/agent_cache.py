@@ -26,10 +26,12 @@ from txconsul.agent.requests.proxy_data import ProxyData
 from txconsul.agent.requests.stored_entries import EntryStorage, Loaded, as_response, is_refusal
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
+from txconsul.agent.streaming.expected_watches import ExpectedWatches
+from txconsul.agent.streaming.health_streams import BYTES_MAX
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
-from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
+from txconsul.caching.core import ENTRIES_MAX, Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import (
     CachedResponse,
     CachedType,
@@ -123,6 +125,7 @@ class AgentCache:
         self._budget = budget
         self._is_proxy_token = is_proxy_token
         self._numbers = count()
+        self._watches = ExpectedWatches(clock, budget)
         self._slices = TimeSlicer(clock)
         self._proxies = ProxyData(budget, is_proxy_token)
         self._core = Cache(
@@ -321,6 +324,7 @@ class AgentCache:
         self._core.clear(NoCachedResponse(), self._clock.seconds())
         self._driver.drain()
         self._driver.stop()
+        self._watches.stop()
 
     def _on_internal_error(self, failure: Failure) -> None:
         """Disable the cache after a bug in it, and fail the waiting requests. The door gets all later ones."""
@@ -332,11 +336,13 @@ class AgentCache:
             waiter.client[0].errback(TxconsulError())
 
     def _is_pinned(self, entry: CacheEntry) -> bool:
-        """Whether an entry has the roots or the data of a registered proxy, which are needed most without servers."""
-        method, request, context = entry.request
-        return bool(entry.index) and (
-            self._is_roots(method, request) or (entry.is_for_proxy and self._is_proxy_token(context.token))
-        )
+        """Whether an entry has a proxy's data or the roots, which outages need, or keeps a watch's subscription."""
+        if entry.is_for_proxy and self._is_proxy_token(entry.request[2].token):
+            return True
+        if isinstance(entry.value, ReadResponse) and entry.value.streamed and not entry.is_for_proxy:
+            has_room = len(self._core) < ENTRIES_MAX and self._budget.size <= self._budget.limit + BYTES_MAX
+            return has_room and self._watches.delay_eviction(entry.watched_at)
+        return bool(entry.index) and self._is_roots(*entry.request[:2])
 
     def _is_roots(self, method: str, request: Any) -> bool:
         """Only the plain request counts, since clients can vary its other fields without limit."""

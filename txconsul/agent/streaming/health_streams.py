@@ -19,6 +19,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.pools.recent_user_events import is_new_leader
+from txconsul.agent.streaming.expected_watches import ExpectedWatches
 from txconsul.agent.streaming.subscription import Shared, Subscription
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.blocking_query import wait_seconds
@@ -116,6 +117,7 @@ class HealthStreams(Service):
         )
         #: The subscription that a request is about to use.
         self._newest: Subscription | None = None
+        self._watches = ExpectedWatches(clock, budget)
         self._release_alarm = Alarm(clock, self._release)
         self._released: dict[Subscription, None] = {}
         self._alarm = Alarm(clock, self._close_idle)
@@ -170,6 +172,7 @@ class HealthStreams(Service):
             subscription.close()
         self._alarm.cancel()
         self._release_alarm.cancel()
+        self._watches.stop()
         if self._connections is not None:
             self._connections.close()
 
@@ -228,10 +231,14 @@ class HealthStreams(Service):
         return len(subscriptions) >= SUBSCRIPTIONS_MAX or subscriptions.size > max(BYTES_MAX, self._budget.bytes_max)
 
     def _is_in_use(self, subscription: Subscription) -> bool:
-        return subscription.waiting > 0 or subscription is self._newest
+        if subscription.waiting > 0 or subscription is self._newest:
+            return True
+        return not self._is_full and self._watches.delay_eviction(
+            max(subscription.watched_at, subscription.refreshed_at)
+        )
 
     def _on_idle(self, subscription: Subscription) -> None:
-        """While the caches are over their budget, do not keep it beyond this turn, unless a new request comes."""
+        """While the caches are over their budget, do not keep it beyond this turn, unless it is in use again."""
         if self._budget.is_exceeded and not self._is_stopped:
             self._released[subscription] = None
             self._release_alarm.start(0.0)

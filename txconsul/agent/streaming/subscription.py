@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
+from math import inf
 from random import Random
 from typing import TYPE_CHECKING, cast
 
@@ -21,10 +22,11 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.streaming.expected_watches import RETURN_SECONDS
 from txconsul.agent.streaming.instances import StreamedInstances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
-from txconsul.caching.entry import limit_wait
+from txconsul.caching.entry import WATCH_INDEX_MIN, limit_wait
 from txconsul.door.forwarding import CACHE_SOURCE, SUBSCRIPTION_SOURCE, WATCHING_SOURCES
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.door.read_responses import ReadResponse
@@ -133,6 +135,7 @@ class Subscription:
 
     @ivar key: the request for all instances, and the token.
     @ivar used_at: when a request last came or went.
+    @ivar watched_at: when a watch last got its response; C{refreshed_at}: the same for the agent cache.
     @ivar waiting: the number of its requests.
     """
 
@@ -142,6 +145,7 @@ class Subscription:
     def __init__(self, shared: Shared, key: tuple[ServiceSpecificRequest, str]) -> None:
         self.key = key
         self.used_at = shared.clock.seconds()
+        self.watched_at = self.refreshed_at = -inf
         self.waiting = 0
         self._shared = shared
         self._instances = StreamedInstances()
@@ -245,7 +249,8 @@ class Subscription:
         self._remove(waiter)
         if waiter.query is not None:
             waiter.query.cancel()
-        if waiter.reader == CACHE_SOURCE and not self.waiting:  # the entry that needed it was removed
+        is_watched = self.waiting or self._shared.clock.seconds() < self.watched_at + RETURN_SECONDS
+        if waiter.reader == CACHE_SOURCE and not is_watched:  # the entry that needed it was removed
             self.close()
 
     def _remove(self, waiter: _Waiter) -> None:
@@ -268,6 +273,11 @@ class Subscription:
         """
         index, options = self._instances.index, waiter.request.options
         waiter.group.seen_by.add(waiter.reader)
+        if options.min_query_index >= WATCH_INDEX_MIN:
+            if waiter.reader == CACHE_SOURCE:
+                self.refreshed_at = self._shared.clock.seconds()
+            else:
+                self.watched_at = self._shared.clock.seconds()
         response = self._response(waiter) if is_fresh or self._follows_permissions else None
         if index < self._highest_index:  # only the leader knows whether the server is behind, or the state was restored
             self._query(waiter, 0.0, False, response)
