@@ -17,6 +17,7 @@ from txconsul.records.field_declarations import Kind, fields_of
 from txconsul.rpc import call
 from txconsul.rpc.frames import CALL, HEADER
 from txconsul.rpc_api.methods import SERVED
+from txconsul.xds.delta import NAMES_MAX
 
 # ---- DNS ----
 
@@ -147,6 +148,7 @@ _MESSAGES = {
     (_XDS, "subscriptions"): lambda size: _NODE + b"\x1a\0" * (size // 2),
     (_XDS, "ended subscriptions"): lambda size: _NODE + b"\x22\0" * (size // 2),
     (_XDS, "versions"): lambda size: _NODE + _entries(5, size),
+    (_XDS, "most versions"): lambda size: _NODE + _entries(5, min(size, 9 * NAMES_MAX)),
     (_XDS, "metadata"): lambda size: _field(1, _field(1, b"a") + _field(3, _entries(1, size))),
     (_XDS, "error"): lambda size: _NODE + _field(7, _field(2, b"-----BEGIN A-----" * (size // 17))),
 }

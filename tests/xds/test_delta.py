@@ -12,7 +12,7 @@ from tests.xds.envoy import Envoy
 from tests.xds.reading import pieces, versions
 from txconsul.errors import BadRequest
 from txconsul.xds.builders.clusters import aggregate
-from txconsul.xds.delta import NAMES_MAX, Deltas, read_request
+from txconsul.xds.delta import NAMES_MAX, NODE_BYTES_MAX, Deltas, read_request
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message, typed
 from txconsul.xds.resource import Resource, Resources, encode_resource
 
@@ -311,6 +311,20 @@ class DeltasTests(SynchronousTestCase):
         with self.assertRaises(BadRequest):
             for some in range(20):
                 self.ask(ENDPOINT, resource_names_subscribe=[f"{some} {one}" for one in range(NAMES_MAX // 5)])
+
+    def test_namesCountedFirst(self) -> None:
+        """A request with too many subscriptions, ended subscriptions or versions is refused before it is handled."""
+        for empty_name in (b"\x1a\0", b"\x22\0", b"\x2a\0"):
+            start = encode_message("DeltaDiscoveryRequest", type_url=ENDPOINT)
+            self.assertEqual(read_request(start + empty_name * NAMES_MAX).type_url, ENDPOINT)
+            self.assertRaises(BadRequest, read_request, empty_name * (NAMES_MAX + 1))
+
+    def test_largeNode(self) -> None:
+        """The size of the node is limited, also if it comes in several parts."""
+        half = encode_message("DeltaDiscoveryRequest", node={"id": "a" * (NODE_BYTES_MAX // 2 - 4)})
+        self.assertTrue(read_request(half * 2).node.id)
+        for data in (half * 3, b"\x0a\0" * (NAMES_MAX + 1)):
+            self.assertIn("a node of more than", str(self.assertRaises(BadRequest, read_request, data)))
 
     @given(st.lists(st.tuples(SOME, SOME, st.integers(0, 4)), min_size=1, max_size=6))
     def test_anyChanges(self, changes: list[tuple[dict[str, int], dict[str, int], int]]) -> None:

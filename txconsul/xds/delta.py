@@ -36,6 +36,8 @@ from txconsul.xds.resource import Resource, Resources
 #: The most names to which one Envoy may subscribe. It subscribes to names that it has received, a few for each
 #: upstream.
 NAMES_MAX = 65_536
+#: The most bytes of a request's C{Node}. Most of Envoy's are the list of its extensions, which needs far less.
+NODE_BYTES_MAX = 512 << 10
 
 #: The order of the types. Clusters are removed last, when nothing refers to them any more.
 _ORDER = (SECRET, CLUSTER, ENDPOINT, LISTENER, ROUTE)
@@ -59,6 +61,10 @@ BuildVersion: 1 version SemanticVersion
 SemanticVersion: 1 major_number int32, 2 minor_number int32, 3 patch int32
 """,
 )["DeltaDiscoveryRequest"]
+#: The same message, for counting its parts. It has no maps, which take long to build.
+_UNDECODED_REQUEST = declare_messages(
+    "envoy", "UndecodedRequest: 1 node bytes*, 3 subscribed bytes*, 4 unsubscribed bytes*, 5 versions bytes*"
+)["UndecodedRequest"]
 
 
 def envoy_version(node: Any) -> str:
@@ -77,12 +83,22 @@ def read_request(data: bytes) -> Any:
     """
     Decode a C{DeltaDiscoveryRequest}.
 
-    @raise BadRequest: it is malformed.
+    @raise BadRequest: it is malformed, or has too many parts.
     """
     try:
+        if len(data) > 2 * NAMES_MAX:  # each name has at least two bytes
+            _check_size(parse_message(_UNDECODED_REQUEST, data))
         return parse_message(_REQUEST, data)
     except BadMessage as error:
         raise BadRequest(str(error)) from None
+
+
+def _check_size(request: Any) -> None:
+    """Raise L{BadRequest} if an undecoded request has too many names, or too large a node."""
+    if max(map(len, (request.subscribed, request.unsubscribed, request.versions))) > NAMES_MAX:
+        raise BadRequest(f"more than {NAMES_MAX} resources")
+    if len(request.node) > NAMES_MAX or sum(map(len, request.node)) > NODE_BYTES_MAX:  # protobuf merges repeated nodes
+        raise BadRequest(f"a node of more than {NODE_BYTES_MAX} bytes")
 
 
 class _Kind:
@@ -185,6 +201,10 @@ class Deltas:
             kind.is_current &= url not in changed
             kind.retry_refused()
         return bool(changed)
+
+    def has_earlier_resources(self) -> bool:
+        """Return whether Envoy has resources from an earlier stream, and there is no configuration on this one yet."""
+        return not self._there and any(kind.known for kind in self._kinds.values())
 
     def has_earlier_listeners(self) -> bool:
         """Whether Envoy has listeners from an earlier stream, and none were sent on this one."""
