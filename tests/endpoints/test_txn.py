@@ -1,15 +1,23 @@
-"""What a transaction writes to the log."""
+"""Transactions that only RPC can carry."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
 from tests.state.driving import key_op
+from txconsul.errors import TooLarge
 from txconsul.records.catalog.services import NodeService, ServiceConnect, ServiceDefinition
-from txconsul.records.txn import TxnOp, TxnRequest, TxnServiceOp
+from txconsul.records.txn import TXN_OPS_MAX, TxnOp, TxnRequest, TxnServiceOp
 from txconsul.state.commands import decode_command
 
 
-class LoggedReadTests(SynchronousTestCase):
+class RPCTransactionTests(SynchronousTestCase):
+    def test_mostOperations(self):
+        """A server accepts as many operations as an agent may send, and no more."""
+        served, write = Served(), key_op("set", b"a")
+        served.call("Txn.Apply", TxnRequest(ops=(write,) * TXN_OPS_MAX))
+        self.assertEqual(len(served.consensus.proposed), 1)
+        self.assertRaises(TooLarge, served.call, "Txn.Apply", TxnRequest(ops=(write,) * (TXN_OPS_MAX + 1)))
+
     def test_nestedSidecars(self):
         """Other servers can decode the entry, however deeply the sidecars in the read of a service are nested."""
         connect, served = ServiceConnect(), Served()

@@ -20,11 +20,12 @@ from txconsul.endpoints.catalog.check_updates import after_transaction
 from txconsul.endpoints.catalog.registration import prepare_check, prepare_node, prepare_service, refuse_peer
 from txconsul.endpoints.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.endpoints.mesh import envoy_customizations
-from txconsul.errors import RequestRefused
+from txconsul.errors import RequestRefused, TooLarge
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.txn import (
+    TXN_OPS_MAX,
     TxnCheckOp,
     TxnError,
     TxnKVOp,
@@ -172,6 +173,8 @@ def _prepare_all(
     store: Store, ops: tuple[TxnOp, ...], authorizer: Authorizer, leader: LeaderContext | None
 ) -> tuple[tuple[TxnOp, ...], tuple[TxnError, ...]]:
     """The completed operations, and the errors of those that are not valid."""
+    if len(ops) > TXN_OPS_MAX:  # no agent sends more, but other programs can use RPC
+        raise TooLarge(f"Transaction contains too many operations ({len(ops)} > {TXN_OPS_MAX})")
     prepared, errors = [], []
     write_context = (
         None if leader is None else _WriteContext(leader, WritePermissions(store, leader.pending, authorizer))
