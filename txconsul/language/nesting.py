@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from gc import get_referents
+
 #: Deeper than any configuration or request, and shallow enough for recursive functions.
 DEPTH_MAX = 64
 #: The text of the error.
@@ -9,13 +11,8 @@ TOO_DEEP = f"more than {DEPTH_MAX} objects and lists in each other"
 
 
 def is_deep(value: object) -> bool:
-    """Return whether dicts and lists nest deeper than L{DEPTH_MAX}."""
-    level = [value] if isinstance(value, (dict, list)) else []
+    """Return whether parsed JSON nests deeper than L{DEPTH_MAX}. It must consist of built-in types only."""
+    level = [value]
     for _ in range(DEPTH_MAX):
-        level = [
-            inner
-            for outer in level
-            for inner in (outer.values() if isinstance(outer, dict) else outer)
-            if isinstance(inner, (dict, list))
-        ]
-    return bool(level)
+        level = get_referents(*level)  # the items of all dicts and lists, without a loop in Python
+    return any(isinstance(item, (dict, list)) for item in level)
