@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.transports.subscribing import assert_subscribes
 from tests.transports.wrappers import Encoded, SinglePortEncoding, WrappedNetwork
 from txconsul.agent.listeners import wan_port
 from txconsul.errors import ServerUnreachable
@@ -177,12 +178,13 @@ class SecuredPortTests(SinglePortCase):
 class FederationTests(SinglePortCase):
     @slow
     def test_secured(self):
-        """A datacenter is invited, replicates and serves snapshots while the server ports are blocked."""
+        """A datacenter is invited, replicates, and serves snapshots and subscriptions without its server ports."""
         self.make(3, secure=True)
         self.block_server_ports()
         server = self.cluster.start()["server2"]
         self.wait_for_writes()
         self.assertEqual(self.ask(server, "GET", "/v1/snapshot?dc=dc2").status, 200)
+        assert_subscribes(self.cluster, server, "dc2", self.cluster.management_token)
         self.cluster.advance(60)
         self.assertEqual(json.loads(self.ask(server, "GET", "/v1/txconsul/diagnosis").body)["Findings"], [])
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from itertools import product
 
 from msgspec import Raw, Struct
@@ -13,7 +14,14 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, Upstream
 from txconsul.records.health import HealthCheck
 from txconsul.rpc_api.service_versions import NOTHING
-from txconsul.rpc_api.subscribe_events import InstancesSummary, decode_event, encode_update, packed_event
+from txconsul.rpc_api.subscribe_events import (
+    COMPRESSED_BYTES_MAX,
+    InstancesSummary,
+    compress,
+    decode_event,
+    encode_update,
+    packed_event,
+)
 from txconsul.steps import finish
 
 #: All have the same indexes, as they may after a restore. The names of their nodes differ only in case.
@@ -61,6 +69,20 @@ class FormatTests(SynchronousTestCase):
         """Equal instances have equal digests, also if their empty parts are copies, as at a follower."""
         for instance in INSTANCES:
             self.assertEqual(encode_update(copied(instance)).digest, encode_update(instance).digest)
+
+    def test_compressed(self):
+        """Events on both sides of the limit for compression can be decoded."""
+        overhead = len(packed_event(7, True, [("n", "x" * 70_000)], [], None)) - 70_000
+        for size, is_smaller in ((COMPRESSED_BYTES_MAX - 1, True), (COMPRESSED_BYTES_MAX, False)):
+            key = "n", "x" * (size - overhead)
+            message = compress(packed_event(7, True, [key], [], None))
+            self.assertEqual((len(message) < size, [*decode_event(message).updates]), (is_smaller, [(key, None, 0)]))
+
+    def test_malformedCompression(self):
+        """A compressed event is refused if it is damaged, truncated or too large."""
+        small, large = (packed_event(1, True, [("n", "x" * size)], [], None) for size in (1, COMPRESSED_BYTES_MAX))
+        for data in (b"damaged", zlib.compress(small)[:-1], zlib.compress(large)):
+            self.assertRaises(BadMessage, decode_event, b"\1" + data)
 
     def test_malformed(self):
         """A truncated event is refused, and so is one whose row is not a complete instance."""

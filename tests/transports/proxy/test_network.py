@@ -18,6 +18,7 @@ from tests import slow
 from tests.agent.certificates.issued import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
 from tests.net.protocols import Sides
 from tests.transports.proxy.fake_proxy import FakeProxy
+from tests.transports.subscribing import assert_subscribes
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
@@ -155,6 +156,8 @@ class ClusterTests(Files):
             self.proxy.close_tunnels()
             cluster.advance(20)
             self.assertEqual(self.statuses(cluster["server2"], "?wan=1"), [1] * 4)
+        assert_subscribes(cluster, cluster["server1"], "dc2")
+        assert_subscribes(cluster, cluster["dc2-server1"], "dc1")
         self.assertEqual({port for _, port in self.proxy.destinations}, {8300, 8302})
         for text in b"a private value", b"dc2-server1":
             self.assertNotIn(text, self.proxy.traffic)

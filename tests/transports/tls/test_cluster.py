@@ -9,6 +9,7 @@ from simulation.agents_tls import openssl_time
 from tests import slow
 from tests.agent.certificates.issued import BEHIND, CLIENT, FOREIGN_SERVER, SERVER, VERIFIED
 from tests.net.tls.issued import STRANGER
+from tests.transports.subscribing import assert_subscribes
 from tests.transports.tls.hosts import LoggingTestCase
 from txconsul.net.memory import Conditions
 from txconsul.testing import MemoryCluster
@@ -127,6 +128,7 @@ class ClusterTests(LoggingTestCase):
             server.configuration["transports"] = {"wan": "tls", "rpc": "tls"}
         cluster.start().advance(20)
         self.assertEqual(cluster["server1"].ask("PUT", "/v1/kv/a?dc=dc2", "1").text, "true")
+        assert_subscribes(cluster, cluster["server1"], "dc2")
         self.assertEqual(self.logged("Suspecting") + self.logged("refused"), [])
 
     @slow

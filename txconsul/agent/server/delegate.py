@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from random import Random
 
 from msgspec.structs import replace
 from twisted.logger import Logger
@@ -28,6 +29,7 @@ from txconsul.agent.server.gauges import authority_gauges, log_age_gauge, server
 from txconsul.agent.server.port import OwnPort
 from txconsul.agent.server.raft_data.group_id import GroupID
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
+from txconsul.agent.server.remote_streams import RemoteStreams
 from txconsul.agent.server.separate_clusters import SeparateClusters
 from txconsul.agent.server.server import ServerService
 from txconsul.agent.server.server_leave import ServerLeave
@@ -121,6 +123,19 @@ class ServerDelegate(ReportingMultiService):
             failed=failed,
             metrics=metrics,
         )
+        if configuration.use_streaming_backend:
+            query_forwarder = streams = RemoteStreams(
+                configuration,
+                query_forwarder,
+                routing,
+                dialer,
+                network.clock,
+                rng=Random(f"{stores.node_id} subscriptions"),
+                metrics=metrics,
+                importer=stores.configuration,
+                budget=budget,
+            )
+            streams.setServiceParent(self)
         group = ServersOfPool(pools.lan, pools.wan, configuration.datacenter, routing.stats)
         settings = server_settings(configuration, stores.node_id, registration)
         self.server: ServerService = ServerService(
