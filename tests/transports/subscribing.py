@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.agent.server.remote_streams import RemoteStreams
+from txconsul.agent.streaming.remote_streams import RemoteStreams
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 

@@ -29,7 +29,6 @@ from txconsul.agent.server.gauges import authority_gauges, log_age_gauge, server
 from txconsul.agent.server.port import OwnPort
 from txconsul.agent.server.raft_data.group_id import GroupID
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
-from txconsul.agent.server.remote_streams import RemoteStreams
 from txconsul.agent.server.separate_clusters import SeparateClusters
 from txconsul.agent.server.server import ServerService
 from txconsul.agent.server.server_leave import ServerLeave
@@ -37,6 +36,7 @@ from txconsul.agent.server.settings import reloadable_snapshots, server_settings
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving, ScheduledSnapshots
+from txconsul.agent.streaming.remote_streams import RemoteStreams
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver

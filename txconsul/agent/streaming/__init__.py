@@ -1,3 +1,3 @@
 """
-A client agent reads the health of services from subscriptions, in which servers send only the changes.
+An agent reads the health of services from subscriptions, in which servers send only the changes.
 """

@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tests import slow
-from tests.agent.streaming.test_health_streams import ACL, ALL_NODES, ROOT, WEB, StreamsTestCase, nodes
+from tests.agent.streaming.watching import ACL, ALL_NODES, ROOT, WEB, StreamsTestCase, nodes
 from tests.transports.mesh_gateway.datacenters import SECRET, FederationTestCase
 from tests.transports.subscribing import assert_subscribes
-from txconsul.agent.server.remote_connections import RemoteConnections
 from txconsul.agent.streaming.health_streams import IDLE_SECONDS
+from txconsul.agent.streaming.remote_connections import RemoteConnections
 from txconsul.rpc.router import Router
 from txconsul.rpc_api import subscribe_events
 from txconsul.rpc_api.forwarder import Forwarder
