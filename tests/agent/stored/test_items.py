@@ -97,6 +97,36 @@ class ItemTests(LoggingTestCase):
             self.start(seed=seed)
             self.assertNotIn(b"old", [self.get(key) for key in keys])
 
+    def put_many(self):
+        """Store ten new items, and return their keys when the first is written and the others form a batch."""
+        keys = [str(number) for number in range(10)]
+        for key in keys:
+            self.stored.put("test", key, b"first")
+        self.clock.advance(self.disk.seconds)
+        return keys
+
+    def test_batch(self):
+        """One task of the disk makes many new items durable."""
+        keys = self.put_many()
+        self.clock.advance(self.disk.seconds)
+        self.start()
+        self.assertEqual({self.get(key) for key in keys}, {b"first"})
+
+    def test_urgentDuringBatch(self):
+        """An urgent change waits for only one file of a batch."""
+        self.put_many()
+        self.disk.writes.clear()
+        self.put("a", b"new")
+        self.assertIn(file_name("test", "a"), self.disk.writes[1][1])
+
+    def test_interruptedBatch(self):
+        """The remaining files of a batch are written later, with their latest data."""
+        keys = self.put_many()
+        self.stored.delete("test", keys[-2])
+        self.put(keys[-1], b"new")
+        self.start()
+        self.assertEqual([self.get(key) for key in keys], [b"first"] * 8 + [None, b"new"])
+
     def test_notUsed(self):
         """The files are deleted in another datacenter, when switched off, after 72 h, and if the clock went back."""
         for seconds, more in ((0, {"datacenter": "dc2"}), (0, {"is_enabled": False}), (73 * HOUR, {}), (-HOUR, {})):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from hashlib import sha256
 from typing import NamedTuple, TypeVar
@@ -122,10 +122,12 @@ class ChangeResult(NamedTuple):
     The result of changing the files of stored items: the number of bytes written, and the errors.
 
     @ivar errors: by name, why a file was not changed as requested.
+    @ivar skipped: the names of the files that were not tried.
     """
 
     bytes_written: int
     errors: dict[str, str]
+    skipped: tuple[str, ...] = ()
 
 
 class CacheDirectory(NamedTuple):
@@ -166,7 +168,12 @@ class CacheDirectory(NamedTuple):
                 found.errors[name] = _reason(error)
         return found
 
-    def change(self, changes: Mapping[str, FileContent | None], sync_contents: bool) -> ChangeResult:
+    def change(
+        self,
+        changes: Mapping[str, FileContent | None],
+        sync_contents: bool,
+        must_stop: Callable[[], bool] | None = None,
+    ) -> ChangeResult:
         """
         Write and delete files in the agent's cache directory. Return the number of bytes written, and an error for each
         file that failed.
@@ -176,9 +183,10 @@ class CacheDirectory(NamedTuple):
 
         @param changes: the new content of each file, by the file's name. None deletes the file.
         @param sync_contents: whether to sync each new file. If false, a power failure may leave the new files damaged.
+        @param must_stop: called after each file; returns whether to skip the remaining ones.
         """
-        written, errors = 0, {}
-        for name, content in changes.items():
+        written, errors, remaining = 0, {}, iter(changes.items())
+        for name, content in remaining:
             path = os.path.join(self.path, name)
             try:
                 if content is None:
@@ -190,12 +198,14 @@ class CacheDirectory(NamedTuple):
                 for unusable in (path, path + _NEW):
                     with suppress(OSError):
                         self._delete(unusable)
+            if must_stop is not None and must_stop():
+                break
         try:
             if self.files.is_directory(self.path):
                 self.files.sync_directory(self.path)
         except OSError as error:
             errors = dict.fromkeys(changes, _reason(error)) | errors
-        return ChangeResult(written, errors)
+        return ChangeResult(written, errors, tuple(name for name, _ in remaining))
 
     def _delete(self, path: str) -> None:
         with suppress(FileNotFoundError, NotADirectoryError):

@@ -29,7 +29,7 @@ from txconsul.agent.stored.response_versions import ResponseVersions
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import TimeSlicer
+from txconsul.driver import FairQueue, TimeSlicer
 from txconsul.endpoints import ui
 from txconsul.endpoints.catalog import query_execution, reads
 from txconsul.endpoints.mesh import federation, intentions
@@ -95,6 +95,8 @@ class StoredResponses:
         self._datacenter = datacenter
         self._clock = clock
         self._slices = TimeSlicer(clock)
+        #: A gateway loads thousands of short responses. With one in each turn, a busy agent would need a minute.
+        self._loads = FairQueue(clock)
         self._owners = ResponseOwners()
         #: The keys of the items for DNS, in the order of their last request; and the responses that DNS has requested.
         self._dns_items: dict[str, None] = {}
@@ -378,10 +380,13 @@ class StoredResponses:
         if datacenter == self._datacenter and now < self._tried_at + TRY_SECONDS:
             since = self._trying_since[datacenter] = min(since, now - TRY_SECONDS)
         await deferLater(self._clock, max(0.0, since + TRY_SECONDS - now))
+        turn: Deferred[None] = Deferred()
+        self._loads.run_later(None, turn.callback, None)
+        await turn
         if (item := self._find(name)) is None:
             return None
         try:
-            response = await self._slices.queue(response_format.decode_response(key[0], request, item.data))
+            response = await self._slices.run(response_format.decode_response(key[0], request, item.data))
         except BadMessage as error:
             self._items.drop_damaged(item.kind, name, error)
             return None

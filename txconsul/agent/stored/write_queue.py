@@ -2,7 +2,8 @@
 The changes of stored files that wait for the disk.
 
 Rule 1: there is at most one waiting change for each file, so a hanging disk costs no more memory.
-Rule 2: urgent changes go first, and all together. The others go one by one, so that they delay no urgent one for long.
+Rule 2: urgent changes go first, and all together. The others go in batches, which an urgent change ends after the
+    present file.
 Rule 3: a change that failed is repeated.
 """
 
@@ -10,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -27,6 +29,8 @@ DISK_SECONDS = 1.0
 RETRY_SECONDS = 10.0
 #: With more urgent files, a sync for each would take too long. They are written without, and later again.
 SYNCED_FILES_MAX = 2
+#: The most files that are not urgent and share one sync of the directory.
+BATCH_FILES_MAX = 64
 
 
 class StoredFileQueue:
@@ -143,20 +147,26 @@ class StoredFileQueue:
             _release(self._flushing)
 
     def _start_write(self) -> None:
-        if self._urgent:
+        if is_urgent := bool(self._urgent):
             names, self._urgent = [*self._urgent], {}
             self._waiting_for_running, self._waiting = self._waiting, {}
         else:
-            names = [next(iter(self._other))]
-            del self._other[names[0]]
+            names = [*islice(self._other, BATCH_FILES_MAX)]
+            for name in names:
+                del self._other[name]
         changes = self._writing = {name: self._content_of(name) for name in names}
         contents = [name for name, content in changes.items() if content is not None]
-        sync_contents = len(contents) <= SYNCED_FILES_MAX
+        sync_contents = not is_urgent or len(contents) <= SYNCED_FILES_MAX
         if not sync_contents:
             self._other |= dict.fromkeys(contents)
         self._job.started()
-        work = self._directory.worker.run(self._directory.change, changes, sync_contents)
+        must_stop = None if is_urgent else self._must_end_batch
+        work = self._directory.worker.run(self._directory.change, changes, sync_contents, must_stop)
         work.addErrback(partial(self._on_internal_error, names)).addCallback(self._on_written)
+
+    def _must_end_batch(self) -> bool:
+        """Return whether a batch must leave its remaining files. The worker's thread calls this, so it only reads."""
+        return bool(self._urgent) or self._is_closed
 
     def _on_internal_error(self, names: list[str], failure: Failure) -> ChangeResult:
         self._log.logger.failure("Cannot write the files of the cache", failure)
@@ -164,6 +174,10 @@ class StoredFileQueue:
 
     def _on_written(self, result: ChangeResult) -> None:
         self.bytes_written += result.bytes_written
+        for name in result.skipped:
+            del self._writing[name]
+            if name not in self._urgent:
+                self._other[name] = None
         for name in self._writing:
             self._failed.pop(name, None)
         for name, error in result.errors.items():
