@@ -13,7 +13,7 @@ from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase, named_sou
 from txconsul.agent.mesh import update_rate
 from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
-from txconsul.agent.mesh.xds_stream import RESUME_SECONDS
+from txconsul.agent.mesh.xds_stream import LOGGED_QUERIES_MAX, RESUME_SECONDS
 from txconsul.connect import envoy_validation
 from txconsul.driver import TimeSlicer
 from txconsul.errors import Unavailable
@@ -91,6 +91,14 @@ class FailedQueryTests(MeshTestCase):
         self.cluster.advance(6)
         self.assertIn("db:127.0.0.1:9000", envoy.has[LISTENER])
         self.assertEqual((self.logged("out of order"), self.logged("no response yet")), (1, 2))
+
+    def test_manyFailures(self) -> None:
+        """The log names only some of many failed queries, and counts the others."""
+        names = [f"s{number}" for number in range(LOGGED_QUERIES_MAX + 3)]
+        self.broken = {("DiscoveryChain.Get", name): Deferred for name in names}
+        self.sidecar(*names)
+        self.connect()
+        self.assertEqual((self.logged("no response yet"), self.logged("proxy count=3")), (LOGGED_QUERIES_MAX, 1))
 
     def test_unexpectedError(self) -> None:
         """A query is repeated after any exception."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import signal
 import socket
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from tests.dns.asking import question, show
+from tests.mesh import slow_loading_agent
 from tests.mesh.harness import Address, Agent, Cluster, MeshTestCase, new_address
 from tests.real.process import COMMAND, until
 from tests.waiting import DEADLINE_SECONDS
@@ -151,6 +154,45 @@ class OutageTests(MeshTestCase):
         self.wait_until_stored(agent, public, tokens["edge"])
         self.restart_without_servers(cluster, [agent])
         start_proxies_and_check()
+
+    def test_runningGateway(self) -> None:
+        """A gateway serves while its agent loads slowly: with servers, beside a silent datacenter, and without them."""
+        cluster = self.new_cluster()
+        far = self.new_cluster("dc2", primary=cluster, client=None)
+        agent, ready = cluster.agent, new_address()
+        ports = {name: new_address(ready.host) for name in ("db", "far")}
+        cluster.write(Kind="service-resolver", Name="far", Redirect={"Datacenter": "dc2"})
+        listeners = [{"Port": port.port, "Services": [{"Name": name}]} for name, port in ports.items()]
+        cluster.write(Kind="ingress-gateway", Name="edge", Listeners=listeners)
+        cluster.allow("edge", "*")
+        gateway = cluster.gateway("ingress-gateway", "edge", envoy=False, **ready.fields())
+        services = cluster.service("db"), far.service("far")
+        envoy, expected = gateway.start_envoy(), [b"db: hello", b"far: hello"]
+
+        def replies() -> list[bytes]:
+            return [port.send() for port in ports.values()]
+
+        def restart_with_traffic() -> None:
+            agent.process.kill()
+            updates = envoy.stats(r"\.lds\.update_success$")
+            agent.start((sys.executable, "-P", slow_loading_agent.__file__))
+
+            def is_updated() -> bool:
+                has_update = envoy.stats(r"\.lds\.update_success$") != updates
+                self.assertEqual(replies(), expected)
+                return has_update
+
+            until(is_updated, lambda: "the gateway gets no update")
+            self.assertEqual([*envoy.stats(r"\.(cluster|listener)_removed$").values()], [0, 0])
+
+        self.assertEventually(replies, expected)
+        for service in services:
+            self.wait_until_stored(agent, service.address, gateway.token)
+        restart_with_traffic()
+        far.server.process.signal(signal.SIGSTOP)
+        restart_with_traffic()
+        cluster.server.process.kill()
+        restart_with_traffic()
 
     def test_authorityCannotSign(self) -> None:
         """After a restart without stored certificates, a gateway keeps its service, and it and a sidecar deny."""

@@ -1,8 +1,9 @@
 """When a proxy is woken, when it waits for a query, and when it releases what it no longer uses."""
 
 from tests.agent.mesh.scripted_queries import QueriesTestCase
+from txconsul.agent.mesh.queries import COLLECT_SECONDS_MAX, MANY_PENDING
 from txconsul.door.authorizer import ALLOW_ALL
-from txconsul.door.read_responses import CacheStatus
+from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.endpoints.catalog.reads import services
 from txconsul.errors import NoLeader, PermissionDenied
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -73,3 +74,42 @@ class ReleaseTests(QueriesTestCase):
             queries.begin(ALLOW_ALL)
             release(queries)
             self.assertEqual(self.door.stop_keeping.called, is_released)
+
+
+class ManyPendingTests(QueriesTestCase):
+    def start(self, count):
+        """Run an update with so many new queries."""
+        self.queries.begin(ALLOW_ALL)
+        for number in range(count):
+            self.queries.read("services", services, DCSpecificRequest(datacenter=f"dc{number}"))
+        finish(self.queries.stop_unused())
+
+    def updates_for_three_results(self):
+        """Return how often three first results wake the proxy."""
+        for query in [*self.waiting.values()][:3]:
+            query.callback(ReadResponse(1, {}))
+        self.clock.advance(COLLECT_SECONDS_MAX)
+        return self.changed.call_count
+
+    def test_few(self):
+        """With few pending queries, each result wakes the proxy."""
+        self.start(MANY_PENDING - 1)
+        self.assertEqual(self.updates_for_three_results(), 3)
+
+    def test_many(self):
+        """With many pending queries, results share an update."""
+        self.start(MANY_PENDING)
+        self.assertEqual(self.updates_for_three_results(), 1)
+
+    def test_overdue(self):
+        """Queries for which no update waits any more delay no change."""
+        self.start(MANY_PENDING)
+        self.queries.stop_waiting()
+        self.start(MANY_PENDING)
+        self.assertEqual(self.updates_for_three_results(), 3)
+
+    def test_resultDuringUpdate(self):
+        """An update that has missed a first result is incomplete, however long it has taken."""
+        self.start(1)
+        self.respond(services, "dc0", {})
+        self.assertGreater(self.queries.last_progress(), self.clock.seconds())

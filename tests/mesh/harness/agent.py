@@ -105,11 +105,11 @@ class Agent:
         self.configuration = merged(base, changes)
         self.start()
 
-    def start(self) -> None:
-        """Start the process; again after C{process.kill()}. It does not respond at once."""
+    def start(self, program: Sequence[str] = ()) -> None:
+        """Start the process, or another program; again after C{process.kill()}. It does not respond at once."""
         path = self._directory / "agent.json"
         path.write_text(json.dumps(self.configuration))
-        self.process = start_process((*self._program, "agent", "-config-file", str(path)))
+        self.process = start_process((*(program or self._program), "agent", "-config-file", str(path)))
         self._first_line = 0
 
     @property

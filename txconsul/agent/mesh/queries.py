@@ -13,16 +13,17 @@ from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
 from txconsul.agent.mesh.kept_data import KeptData, Need
 from txconsul.agent.mesh.proxy_sources import ProxySources
+from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.errors import PermissionDenied
+from txconsul.errors import PermissionDenied, RequestRefused, StoredDataDropped, TooManyRequests
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.services import Locality
 from txconsul.records.query import Context, QueryOptions, ReadRequest
@@ -36,6 +37,9 @@ Request = TypeVar("Request", bound=ReadRequest)
 WAIT_SECONDS = 600
 #: Seconds for which a query without a result delays the release of unused data, although servers respond.
 INCOMPLETE_SECONDS = 600
+#: Each update visits all queries, so one for each first result would leave little time for the loading. With so many
+#: pending queries, changes are collected for some seconds per query, which is less than its loading takes.
+MANY_PENDING, SECONDS_PER_PENDING, COLLECT_SECONDS_MAX = 100, 0.001, 1.0
 
 
 class SharedWatch(BlockingWatch[T]):
@@ -44,15 +48,20 @@ class SharedWatch(BlockingWatch[T]):
 
     @ivar name: for the log.
     @ivar version: counts the changes of its value and error; 0 while it has neither.
+    @ivar first_result: the version of its first result; 0 while it has had none.
     @ivar subscribers: called at each of these changes.
     @ivar is_awaited: whether an update waits a moment for its first result.
+    @ivar is_list: whether its result says which services a proxy has.
+    @ivar progressed_at: when it got its first result; until then, when it started.
     """
 
     def __init__(self, key: Hashable, name: str, query: Query[T], clock: IReactorTime) -> None:
         self.key = key
         self.name = name
-        self.version = 0
+        self.version = self.first_result = 0
         self.is_awaited = True
+        self.is_list = False
+        self.progressed_at = clock.seconds()
         self.subscribers: dict[Callable[[], object], None] = {}
         super().__init__(query, self._notify, clock)
 
@@ -63,11 +72,19 @@ class SharedWatch(BlockingWatch[T]):
             return not self.version
         return self.value is None and not isinstance(self.error, PermissionDenied)
 
+    @property
+    def may_get_result(self) -> bool:
+        """Whether it has no result, and nothing shows that it will get none."""
+        is_final = isinstance(self.error, RequestRefused | StoredDataDropped)
+        return self.is_unanswered and (not is_final or isinstance(self.error, TooManyRequests))
+
     def stop(self) -> None:
         super().stop()
         self._changed, self.error = lambda: None, None  # both refer to this object, the error by its traceback
 
     def _notify(self) -> None:
+        if not self.first_result and self.error is None:
+            self.first_result, self.progressed_at = self.version + 1, self._clock.seconds()
         self.version += 1
         for subscriber in [*self.subscribers]:
             subscriber()
@@ -147,12 +164,17 @@ class Queries:
         self.envoys_secrets: frozenset[str] = frozenset()
         self._watches = watches
         self._changed = changed
+        #: The number of queries that the last update waits for.
+        self._pending = 0
+        self._collecting: IDelayedCall | None = None
         self._subscribed: set[SharedWatch[Any]] = set()
         self._used: _Versions = {}
         self._needs: set[Need] = set()
         self._incomplete_since = inf
         #: The queries for whose first result no update waits any more.
         self._overdue: set[SharedWatch[Any]] = set()
+        #: The queries for certificates, with Envoy's names for these.
+        self._secrets: dict[SharedWatch[Any], str] = {}
         #: The results of L{cached} in this update, and in the one before.
         self._cached: dict[Hashable, _Cached] = {}
         self._earlier: dict[Hashable, _Cached] = {}
@@ -160,32 +182,61 @@ class Queries:
     # ---- for those who collect data ----
 
     def read(
-        self, name: str, method: Method[Request, ReadResponse[T]], request: Request, *, required: bool = False
+        self,
+        name: str,
+        method: Method[Request, ReadResponse[T]],
+        request: Request,
+        *,
+        required: bool = False,
+        is_list: bool = False,
     ) -> T | None:
         """Return the result of a read; see L{result}. The request must be hashable."""
-        return self.result(name, self.blocking(method, request), (method.name, request), required=required)
+        return self.result(
+            name, self.blocking(method, request), (method.name, request), required=required, is_list=is_list
+        )
 
-    def result(self, name: str, query: Query[T], key: Hashable = None, *, required: bool = False) -> T | None:
+    def result(
+        self,
+        name: str,
+        query: Query[T],
+        key: Hashable = None,
+        *,
+        required: bool = False,
+        is_list: bool = False,
+        secret: str = "",
+    ) -> T | None:
         """
         Return the latest result of any query; None while there is none, or the token has no permission.
 
         @param name: for the log, such as C{the intentions of web}.
         @param query: other proxies with this token may share it, so it must not refer to this object.
         @param key: tells apart the queries with one name.
+        @param is_list: whether the result says which services the proxy has.
+        @param secret: Envoy's name for the result, if that is a certificate.
         @raise PermissionDenied: if it is C{required}.
         """
         watch = self.watch(name, query, key)
+        watch.is_list = is_list
+        if secret:
+            self._secrets[watch] = secret
         if required and isinstance(watch.error, PermissionDenied):
             raise watch.error.with_traceback(None)
         return watch.value
 
     def watch(self, name: str, query: Query[T], key: Hashable = None, *, is_awaited: bool = True) -> SharedWatch[T]:
         """Use a query in this update, and return it with its result and its error; see L{result}."""
-        watch = self._watches.subscribe((self.token, name, key), name, query, self._changed)
+        watch = self._watches.subscribe((self.token, name, key), name, query, self._on_change)
         watch.is_awaited = is_awaited
         self._subscribed.add(watch)
         self._used.setdefault(watch, watch.version)
         return watch
+
+    def _on_change(self) -> None:
+        if self._pending < MANY_PENDING:
+            self._changed()
+        elif self._collecting is None or not self._collecting.active():
+            seconds = min(self._pending * SECONDS_PER_PENDING, COLLECT_SECONDS_MAX)
+            self._collecting = self.sources.clock.callLater(seconds, self._changed)
 
     def blocking(
         self, method: Method[Request, ReadResponse[T]], request: Request
@@ -244,6 +295,7 @@ class Queries:
 
     def begin(self, authorizer: Authorizer, envoys_secrets: frozenset[str] = frozenset()) -> None:
         """Start an update."""
+        cancel(self._collecting)
         self.authorizer = authorizer
         self._used, self._earlier, self._cached = {}, self._cached, {}
         self._needs = set()
@@ -265,9 +317,26 @@ class Queries:
             not version and watch.is_awaited and watch not in self._overdue for watch, version in self._used.items()
         )
 
+    def last_progress(self) -> float:
+        """
+        Return when a query of this update last started or got its first result.
+
+        It is infinite if the update lacks a list of services, or a result that has arrived since. It is minus infinite
+        if the update has no pending query. Certificates that Envoy has do not count.
+        """
+        latest, is_pending = -inf, False
+        for watch, version in self._used.items():
+            if self._secrets.get(watch) in self.envoys_secrets:
+                continue
+            if version < watch.first_result or (watch.is_list and watch.may_get_result):
+                return inf
+            latest, is_pending = max(latest, watch.progressed_at), is_pending or not version
+        return latest if is_pending else -inf
+
     def stop_waiting(self) -> None:
         """Count the pending queries as failed. They continue."""
         self._overdue = {watch for watch in self._used if not watch.version}
+        self._pending = 0
 
     def failures(self) -> dict[str, str]:
         """The errors of the queries of this update, by the names of the queries."""
@@ -277,10 +346,12 @@ class Queries:
     def stop_unused(self) -> Steps[None]:
         """End the queries that this update has not used."""
         self._earlier = {}
+        self._pending = sum(not watch.version and watch not in self._overdue for watch in self._used)
         for watch in self._subscribed.difference(self._used):
             self._subscribed.remove(watch)
             self._overdue.discard(watch)
-            self._watches.unsubscribe(watch, self._changed)
+            self._secrets.pop(watch, None)
+            self._watches.unsubscribe(watch, self._on_change)
             yield
 
     def release_unused(self) -> Steps[None]:
@@ -303,7 +374,8 @@ class Queries:
 
         @param releases_cache: also end the cache's refreshing of their responses, which would go on for days.
         """
-        self._used, self._cached = {}, {}
+        cancel(self._collecting)
+        self._used, self._cached, self._collecting = {}, {}, None
         yield from self.stop_unused()
         yield from self.kept.close(releases_cache)
         del self._changed  # it refers to the stream, which refers to this object

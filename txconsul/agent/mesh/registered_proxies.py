@@ -284,8 +284,7 @@ class _ProxyQueries:
     def _queries_with(self, token: str) -> tuple[Queries, ProxyState]:
         if self._current is None or self._current[0].token != token:
             self._replace_queries()
-            # A callback of its own, since the replaced queries may still be subscribers.
-            queries = Queries(self._id, token, self._watches, partial(self.schedule_update))
+            queries = Queries(self._id, token, self._watches, self.schedule_update)
             self._current = queries, ProxyState(queries, "", "")
         return self._current
 

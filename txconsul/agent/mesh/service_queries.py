@@ -40,6 +40,7 @@ def leaf_certificate(
         lambda index: leaves.of_service(name, token, index, WAIT_SECONDS, dns_names),
         dns_names,
         required=required,
+        secret=secret,
     )
     return or_envoys_own(queries, issued, secret)
 
@@ -61,7 +62,9 @@ def intentions_for(queries: Queries, name: str, *, required: bool = False) -> Se
     return None if matches is None else matches[0]
 
 
-def config_entry(queries: Queries, type_: type[Entry], name: str, *, required: bool = False) -> Entry | None:
+def config_entry(
+    queries: Queries, type_: type[Entry], name: str, *, required: bool = False, is_list: bool = False
+) -> Entry | None:
     """A config entry; an empty one if it does not exist."""
     is_bound = type_.KIND == config_entries.ONLY_CONTROLLERS
     request = ConfigEntryQuery(
@@ -73,7 +76,7 @@ def config_entry(queries: Queries, type_: type[Entry], name: str, *, required: b
         response: ReadResponse = await send(index)
         return replace(response, value=response.value or type_())
 
-    return queries.result(f"the {type_.KIND} entry {name}", query, required=required)
+    return queries.result(f"the {type_.KIND} entry {name}", query, required=required, is_list=is_list)
 
 
 def jwt_providers(queries: Queries, intentions: Sequence[Intention] | None) -> JWTProviders:
@@ -84,7 +87,7 @@ def jwt_providers(queries: Queries, intentions: Sequence[Intention] | None) -> J
 def gateway_services(queries: Queries, gateway: str) -> Sequence[GatewayService]:
     """The services that the entry of an ingress or terminating gateway matches."""
     request = ServiceSpecificRequest(datacenter=queries.datacenter, service_name=gateway)
-    return queries.read(f"the services of {gateway}", gateways.gateway_services, request) or ()
+    return queries.read(f"the services of {gateway}", gateways.gateway_services, request, is_list=True) or ()
 
 
 def service_instances(

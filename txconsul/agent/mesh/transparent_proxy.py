@@ -34,10 +34,12 @@ def collect_outbound(queries: Queries, proxy: Proxy) -> Steps[Outbound | None]:
         return None
     source = config.destination_service_name
     request = IntentionUpstreamsRequest(datacenter=datacenter, service_name=source)
-    services = queries.read(f"the upstreams of {source}", implicit_upstreams.intention_upstreams, request)
-    outside = queries.read(f"the destinations of {source}", implicit_upstreams.intention_destinations, request)
+    services = queries.read(f"the upstreams of {source}", implicit_upstreams.intention_upstreams, request, is_list=True)
+    outside = queries.read(
+        f"the destinations of {source}", implicit_upstreams.intention_destinations, request, is_list=True
+    )
     everything = PartitionSpecificRequest(datacenter=datacenter)
-    imported = queries.read("the imported services", implicit_upstreams.peered_upstreams, everything)
+    imported = queries.read("the imported services", implicit_upstreams.peered_upstreams, everything, is_list=True)
 
     configured = _configured_upstreams(config.upstreams or (), datacenter)
     defaults = configured.get(("", ANY))

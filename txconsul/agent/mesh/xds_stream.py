@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from typing import Any, NamedTuple
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -17,6 +18,7 @@ from txconsul.agent.mesh.proxy_state import ProxyState, service_name_of
 from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.update_rate import UpdateRate
+from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
@@ -29,13 +31,20 @@ from txconsul.xds.envoy_json import LOADING
 from txconsul.xds.output import Output, ProxyResources, SharedParts
 
 #: The longest time in seconds that an update waits for the first results of queries that are not required. Without
-#: this, Envoy would lose an upstream for a moment whenever its queries are new, as after a restart of the agent.
+#: this, Envoy would lose an upstream for a moment whenever its queries are new.
 PENDING_SECONDS = 2.0
+#: The longest time in seconds that a reconnected Envoy keeps its configuration while the agent loads the proxy's data.
+LOADING_SECONDS = 60.0
+#: The loading counts as ended after so many seconds without a first result. A stored one comes only after the servers
+#: have been tried.
+PROGRESS_SECONDS = TRY_SECONDS + PENDING_SECONDS
 #: The longest time in seconds that a running Envoy keeps its listeners while its central configuration is unknown, as
 #: after a restart of the agent. A query that failed while the agent looked for servers is repeated within this time.
 RESUME_SECONDS = 2 * RETRY.first
 #: Seconds between two checks of the token.
 AUTHORIZE_SECONDS = 5.0
+#: The most failed queries that one update names in the log. A gateway may have thousands.
+LOGGED_QUERIES_MAX = 20
 
 #: The level, the problem, and its details.
 _LogLine = tuple[LogLevel, str, str]
@@ -116,6 +125,8 @@ class XDSStream:
         self._logged_failures: set[str] = set()
         self._waiting: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
+        self._loading: IDelayedCall | None = None
+        self._loading_since = inf
         self._authorizing = context.sources.clock.callLater(0, self._resolve_token)
 
     def stop(self) -> None:
@@ -125,7 +136,7 @@ class XDSStream:
         self._entrance.forget(self)
         self._source.stop()
         self._rate.withdraw(self._update)
-        for timer in (self._waiting, self._resuming, self._authorizing):
+        for timer in (self._waiting, self._resuming, self._loading, self._authorizing):
             cancel(timer)
         if self._updating is not None:
             self._updating.cancel()
@@ -263,14 +274,25 @@ class XDSStream:
                 self._resuming = clock.callLater(RESUME_SECONDS, self.schedule_update)
             if self._resuming.active():
                 return True
+        is_loading = self._envoy.has_earlier_resources() and self._waits_for_loading()
         if self._queries.was_pending():
             if self._waiting is None:
                 self._waiting = clock.callLater(PENDING_SECONDS, self.schedule_update)
-            if self._waiting.active():
+            if self._waiting.active() or is_loading:
                 return True
             self._queries.stop_waiting()
             self._log_failures()
-        return False
+        return is_loading
+
+    def _waits_for_loading(self) -> bool:
+        """Return whether the agent is still loading the proxy's data. If so, schedule an update for the wait's end."""
+        clock = self._sources.clock
+        now = clock.seconds()
+        self._loading_since = min(self._loading_since, now)
+        end = min(self._queries.last_progress() + PROGRESS_SECONDS, self._loading_since + LOADING_SECONDS)
+        cancel(self._loading)
+        self._loading = clock.callLater(end - now, self.schedule_update) if now < end else None
+        return self._loading is not None
 
     # ---- the doctor and the log ----
 
@@ -284,13 +306,16 @@ class XDSStream:
 
     def _log_failures(self) -> None:
         failures = self._queries.failures()
-        for query in sorted(failures.keys() - self._logged_failures):
+        new = sorted(failures.keys() - self._logged_failures)
+        for query in new[:LOGGED_QUERIES_MAX]:
             self._log.warn(
                 "A query for {query} failed and is repeated proxy={id}: {error}",
                 query=query,
                 id=self._id,
                 error=failures[query],
             )
+        if more := len(new[LOGGED_QUERIES_MAX:]):
+            self._log.warn("More queries failed and are repeated proxy={id} count={count}", id=self._id, count=more)
         self._logged_failures = {*failures}
 
     def _log_problems(self, config: ProxyResources) -> None:

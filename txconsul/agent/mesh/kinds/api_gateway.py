@@ -42,8 +42,8 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
     """Return the snapshot; None without the gateway's certificate of the mesh."""
     name = proxy.service.service
     leaf = leaf_certificate(queries, name, required=True)
-    entry = config_entry(queries, APIGatewayConfigEntry, name) or APIGatewayConfigEntry()
-    bound = config_entry(queries, BoundAPIGatewayConfigEntry, name) or BoundAPIGatewayConfigEntry()
+    entry = config_entry(queries, APIGatewayConfigEntry, name, is_list=True) or APIGatewayConfigEntry()
+    bound = config_entry(queries, BoundAPIGatewayConfigEntry, name, is_list=True) or BoundAPIGatewayConfigEntry()
     references = {listener.name: listener.routes or () for listener in bound.listeners or ()}
     domains = [domain for domain in (queries.sources.domain, queries.sources.alt_domain) if domain]
     lookups = [f"*.api-gateway.{end}" for domain in domains for end in (domain, f"{queries.datacenter}.{domain}")]
@@ -56,7 +56,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
         routes = []
         for route_name in dict.fromkeys(names):
             yield
-            route = config_entry(queries, kind, route_name)
+            route = config_entry(queries, kind, route_name, is_list=True)
             if route is not None and route.name:
                 routes.append(route)
         ports.append(GatewayPort(listeners=listeners, routes=_by_age(routes), tls=entry.tls, lookup_names=lookups))

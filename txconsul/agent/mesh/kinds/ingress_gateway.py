@@ -26,7 +26,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
     """Return the snapshot; None without the certificate."""
     name = proxy.service.service
     leaf = leaf_certificate(queries, name, required=True)
-    entry = config_entry(queries, IngressGatewayConfigEntry, name) or IngressGatewayConfigEntry()
+    entry = config_entry(queries, IngressGatewayConfigEntry, name, is_list=True) or IngressGatewayConfigEntry()
     ports = []
     for listener in entry.listeners or ():
         ports.append((yield from _port(queries, proxy, entry, listener)))

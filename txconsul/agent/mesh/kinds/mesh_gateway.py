@@ -26,9 +26,11 @@ _NO_RESOLVER = ServiceResolverConfigEntry()
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[MeshGateway]:
     """Return the snapshot."""
-    names = queries.read("the list of services", reads.services, DCSpecificRequest(datacenter=queries.datacenter))
+    names = queries.read(
+        "the list of services", reads.services, DCSpecificRequest(datacenter=queries.datacenter), is_list=True
+    )
     request = ConfigEntryQuery(datacenter=queries.datacenter, kind=ServiceResolverConfigEntry.KIND)
-    entries = queries.read("the list of resolvers", config_entries.list_, request)
+    entries = queries.read("the list of resolvers", config_entries.list_, request, is_list=True)
     resolvers = {entry.name: entry for entry in entries or () if isinstance(entry, ServiceResolverConfigEntry)}
     services = []
     for name in sorted(names or ()):

@@ -46,7 +46,7 @@ def collect_peering(queries: Queries, proxy: Proxy, limits: dict[str, int]) -> S
     imported: dict[str, Instances] = {}
     peers_by_name = {peer.name: peer for peer in peers}
     request = PartitionSpecificRequest(datacenter=queries.datacenter)
-    services = queries.read("the imported services", peered_upstreams, request) if peers else None
+    services = queries.read("the imported services", peered_upstreams, request, is_list=True) if peers else None
     for service in services or ():
         yield
         if peer := peers_by_name.get(service.peer):
@@ -64,7 +64,9 @@ def collect_peering(queries: Queries, proxy: Proxy, limits: dict[str, int]) -> S
 
 def _consumers(queries: Queries) -> dict[str, list[str]]:
     """The peers of each exported service."""
-    by_peer = queries.read("the exported services", exported_chains, DCSpecificRequest(datacenter=queries.datacenter))
+    by_peer = queries.read(
+        "the exported services", exported_chains, DCSpecificRequest(datacenter=queries.datacenter), is_list=True
+    )
     consumers: dict[str, list[str]] = {}
     for peer, names in sorted((by_peer or {}).items()):
         for name in names:
@@ -93,7 +95,7 @@ def _certificate(queries: Queries) -> IssuedCert | None:
     if not queries.authorizer.may("write", "mesh"):
         return None
     issued = queries.result(
-        "the gateway's certificate", lambda index: leaves.of_mesh_gateway(token, index, WAIT_SECONDS)
+        "the gateway's certificate", lambda index: leaves.of_mesh_gateway(token, index, WAIT_SECONDS), secret=LEAF
     )
     return or_envoys_own(queries, issued, LEAF)
 

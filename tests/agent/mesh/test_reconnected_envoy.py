@@ -1,0 +1,161 @@
+"""An Envoy that comes with a configuration keeps it while the agent loads the proxy's data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from twisted.internet.defer import Deferred
+from twisted.internet.task import deferLater
+
+from tests import slow
+from tests.agent.cluster.memory_mesh import PUBLIC, MeshTestCase
+from tests.xds.envoy import Envoy
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates
+from txconsul.agent.mesh.queries import SharedWatches
+from txconsul.agent.mesh.registered_proxies import RegisteredProxies
+from txconsul.agent.mesh.xds_stream import LOADING_SECONDS, PENDING_SECONDS, PROGRESS_SECONDS
+from txconsul.errors import NoKnownServers, PermissionDenied, StoredDataDropped, TooManyRequests, UnknownMethod
+from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
+
+SIDECAR = "web-sidecar-proxy"
+#: Proxies, and how the description of a query that lists their services begins.
+LISTS = (
+    ("ingress-gateway", "ConfigEntry.Get ingress-gateway"),
+    ("ingress-gateway", "Catalog.GatewayServices"),
+    ("terminating-gateway", "Catalog.GatewayServices"),
+    ("api-gateway", "ConfigEntry.Get api-gateway"),
+    ("api-gateway", "ConfigEntry.Get bound-api-gateway"),
+    ("api-gateway", "ConfigEntry.Get tcp-route"),
+    ("mesh-gateway", "Catalog.ListServices"),
+    ("mesh-gateway", "ConfigEntry.List service-resolver"),
+    ("mesh-gateway", "Internal.ExportedPeeredServices"),
+    (SIDECAR, "Internal.IntentionUpstreams "),
+    (SIDECAR, "Internal.IntentionUpstreamsDestination"),
+    (SIDECAR, "Internal.PeeredUpstreams"),
+)
+
+
+class LoadingTests(MeshTestCase):
+    """
+    The queries start when Envoy connects, as after a restart of the agent.
+
+    @ivar first_results: a delay in seconds or an error, by the beginning of a query's method, kind and name.
+    """
+
+    def setUp(self) -> None:
+        """Start a cluster in which first results can be late."""
+        self.patch(RegisteredProxies, "_is_kept", lambda proxies, id: False)
+        self.start()
+        self.first_results: dict[str, float | Callable[[], Exception]] = {}
+        send = SharedWatches.send
+
+        def send_late(watches: SharedWatches, token: str, method: Any, request: Any, index: int) -> Any:
+            words = method.name, getattr(request, "kind", ""), getattr(request, "name", "")
+            for start, effect in self.first_results.items():
+                if not index and f"{' '.join(filter(None, words))} ".startswith(start):
+                    if callable(effect):
+                        raise effect()
+                    return deferLater(self.cluster.clock, effect, send, watches, token, method, request, index)
+            return send(watches, token, method, request, index)
+
+        self.patch(SharedWatches, "send", send_late)
+
+    def reconnect(self, id: str = SIDECAR) -> Envoy:
+        """Connect an Envoy that has a listener, and wait for four seconds."""
+        return self.connect(id, listeners={PUBLIC: "old"})[0]
+
+    def slow_upstreams(self, count: int, seconds: float = PROGRESS_SECONDS - 0.5) -> None:
+        """Register a sidecar whose discovery chains arrive at this interval."""
+        self.first_results = {f"DiscoveryChain.Get s{number} ": (number + 1) * seconds for number in range(count)}
+        self.sidecar(*(f"s{number}" for number in range(count)))
+
+    def test_resultsKeepArriving(self) -> None:
+        """The first update has all upstreams."""
+        self.slow_upstreams(3)
+        envoy = self.reconnect()
+        self.cluster.advance(7)
+        self.assertEqual((envoy.received.count(CLUSTER), len(envoy.has[LISTENER])), (1, 4))
+
+    def test_resultsStop(self) -> None:
+        """A query without a response delays the first update only briefly."""
+        self.slow_upstreams(1, 1000)
+        envoy = self.reconnect()
+        self.cluster.advance(0.5)
+        self.assertIn(LISTENER, envoy.received)
+
+    def assert_waits_until_limit(self, envoy: Envoy) -> None:
+        """An Envoy that has just reconnected gets its first update after the longest wait."""
+        self.cluster.advance(LOADING_SECONDS - 5)
+        self.assertEqual(envoy.received, [])
+        self.cluster.advance(2)
+        self.assertIn(LISTENER, envoy.received)
+
+    def test_limit(self) -> None:
+        """The wait ends although results still arrive."""
+        self.slow_upstreams(20)
+        self.assert_waits_until_limit(self.reconnect())
+
+    def test_limitForList(self) -> None:
+        """The wait ends although the list of services is missing."""
+        self.gateway("mesh-gateway")
+        self.first_results = {"Catalog.ListServices": 1000}
+        self.assert_waits_until_limit(self.reconnect("mesh-gateway"))
+
+    def test_afterLongOutage(self) -> None:
+        """The time without the required data does not count for the limit."""
+        self.slow_upstreams(3)
+        self.first_results["ConnectCA.Roots"] = LOADING_SECONDS
+        envoy = self.reconnect()
+        self.cluster.advance(LOADING_SECONDS + 7)
+        self.assertEqual((envoy.received.count(CLUSTER), len(envoy.has[LISTENER])), (1, 4))
+
+    def test_newEnvoy(self) -> None:
+        """An Envoy without a configuration does not wait for all results."""
+        self.slow_upstreams(8, 1)
+        self.assertIn(LISTENER, self.connect()[0].received)
+
+    def test_laterUpdate(self) -> None:
+        """Only the first update waits for all results."""
+        self.sidecar()
+        envoy = self.reconnect()
+        self.slow_upstreams(8, 1)
+        self.cluster.advance(PENDING_SECONDS + 1)
+        self.assertIn("s0:127.0.0.1:9000", envoy.has[LISTENER])
+
+    def test_ownCertificate(self) -> None:
+        """A certificate that Envoy has does not extend the wait."""
+        self.patch(LeafCertificates, "of_service", lambda *_: Deferred())
+        self.slow_upstreams(1, 3)
+        envoy, _ = self.connect(listeners={PUBLIC: "old"}, secrets=["leaf", "roots"])
+        self.assertIn(LISTENER, envoy.received)
+
+    @slow
+    def test_slowLists(self) -> None:
+        """Each kind of proxy waits for each list of its services."""
+        sidecar = {"SidecarService": {"Proxy": {"Mode": "transparent"}}}
+        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": sidecar})
+        listener = {"Port": 81, "Protocol": "http", "Services": [{"Name": "*"}]}
+        self.write("ingress-gateway", "ingress-gateway", Listeners=[listener])
+        self.write("api-gateway", "api-gateway", Listeners=[{"Name": "a", "Port": 82, "Protocol": "tcp"}])
+        parent = {"Kind": "api-gateway", "Name": "api-gateway"}
+        self.write("tcp-route", "route", Parents=[parent], Services=[{"Name": "web"}])
+        for id, query in LISTS:
+            if id != SIDECAR:
+                self.gateway(id)
+            self.first_results = {query: 7}
+            envoy = self.reconnect(id)
+            self.cluster.advance(2)
+            self.assertEqual(envoy.received, [], query)
+            self.cluster.advance(2)
+            self.assertIn(LISTENER, envoy.received, query)
+            self.disconnect()
+
+    def test_failedList(self) -> None:
+        """The update waits for a list whose query has failed, unless a retry cannot be expected to succeed."""
+        self.gateway("mesh-gateway")
+        passing, lasting = (NoKnownServers, TooManyRequests), (PermissionDenied, UnknownMethod, StoredDataDropped)
+        for error in (*passing, *lasting):
+            self.first_results = {"Catalog.ListServices": lambda error=error: error("no list")}
+            self.assertEqual(bool(self.reconnect("mesh-gateway").received), error in lasting, error)
+            self.disconnect()
