@@ -22,12 +22,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.agent.requests.expected_watches import ExpectedWatches
 from txconsul.agent.requests.proxy_data import ProxyData
 from txconsul.agent.requests.stored_entries import EntryStorage, Loaded, as_response, is_refusal
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
-from txconsul.agent.streaming.expected_watches import ExpectedWatches
-from txconsul.agent.streaming.health_streams import BYTES_MAX
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
@@ -72,6 +71,8 @@ FETCH_SECONDS = 600
 SHORT_FETCH_SECONDS = 5
 #: Bytes of an entry without its response: with its request, and the blocking query that refreshes it.
 ENTRY_BYTES = 10_000
+#: If the caches exceed their budget by more, no entry stays for the next request of a watch.
+WATCHED_BYTES_MAX = 256 << 20
 #: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
 #: age; and how long the request then waits before it gets the old response.
 DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5
@@ -340,7 +341,7 @@ class AgentCache:
         if entry.is_for_proxy and self._is_proxy_token(entry.request[2].token):
             return True
         if isinstance(entry.value, ReadResponse) and entry.value.streamed and not entry.is_for_proxy:
-            has_room = len(self._core) < ENTRIES_MAX and self._budget.size <= self._budget.limit + BYTES_MAX
+            has_room = len(self._core) < ENTRIES_MAX and self._budget.size <= self._budget.limit + WATCHED_BYTES_MAX
             return has_room and self._watches.delay_eviction(entry.watched_at)
         return bool(entry.index) and self._is_roots(*entry.request[:2])
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 
-from txconsul.agent.streaming.health_streams import may_stream, subscription_key
+from txconsul.agent.requests.streamed_requests import may_stream, subscription_key
 from txconsul.caching.entry import CacheEntry
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.rpc_api.result_cache import cached_reply, result_key

@@ -19,7 +19,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.pools.recent_user_events import is_new_leader
-from txconsul.agent.streaming.expected_watches import ExpectedWatches
+from txconsul.agent.requests.expected_watches import ExpectedWatches
+from txconsul.agent.requests.streamed_requests import may_stream, subscription_key
 from txconsul.agent.streaming.subscription import Shared, Subscription
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.blocking_query import wait_seconds
@@ -60,27 +61,6 @@ _HEALTH = health_service_nodes.name
 _GONE = (EventKind.FAILED, EventKind.LEAVE, EventKind.REAP)
 
 _log = Logger("txconsul.cache")
-
-
-def may_stream(request: ServiceSpecificRequest) -> bool:
-    """Whether a subscription has all that a request needs. It has no coordinates and no config entries."""
-    return not (
-        request.options.require_consistent
-        or request.source.node
-        or request.ingress
-        or request.merge_central_config
-        or not request.service_name
-    )
-
-
-def subscription_key(
-    request: ServiceSpecificRequest, datacenter: str, token: str
-) -> tuple[ServiceSpecificRequest, str]:
-    """Return the key of the subscription that serves a request."""
-    all_instances = ServiceSpecificRequest(
-        datacenter=datacenter, service_name=request.service_name, peer_name=request.peer_name, connect=request.connect
-    )
-    return all_instances, token
 
 
 class HealthStreams(Service):

@@ -15,7 +15,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.requests.routing import Routing
-from txconsul.agent.streaming.health_streams import HealthStreams, may_stream, subscription_key
+from txconsul.agent.requests.streamed_requests import may_stream, subscription_key
+from txconsul.agent.streaming.health_streams import HealthStreams
 from txconsul.agent.streaming.remote_connections import RemoteConnections
 from txconsul.agent.streaming.subscription import Response
 from txconsul.configuration.agent_configuration import AgentConfiguration

@@ -22,7 +22,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.streaming.expected_watches import RETURN_SECONDS
+from txconsul.agent.requests.expected_watches import RETURN_SECONDS
 from txconsul.agent.streaming.instances import StreamedInstances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
