@@ -80,6 +80,7 @@ BENCHMARKS = (
     Benchmark("http_edge", "--seconds 2", "--seconds 1", 12),
     Benchmark("watchers", "", "--watchers 100", 15),
     Benchmark("xds_streams", "", "--streams 10 --services 5 --upstreams 5", 90, compares=True),
+    Benchmark("large_mesh", "", "--services 20 --changes 1", 60, compares=True),
     Benchmark("stored_cache", "", "--proxies 5 --seconds 1", 50),
     Benchmark("clients", "--seconds 15", "--clients 4 --processes 1 --settle 0 --seconds 1", 65),
     Benchmark("transports", "", "--members 4 --processes 1 --settle 0 --idle 1 --seconds 1", 280),
