@@ -7,6 +7,7 @@ import multiprocessing
 import sys
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import nullcontext
 from functools import cache, partial
 from itertools import chain, groupby
 from typing import get_args
@@ -22,6 +23,7 @@ from simulation.links.world import LinksWorld
 from simulation.nodes import NodesWorld
 from simulation.ordinary.world import OrdinaryWorld
 from simulation.outages.world import OutagesWorld
+from simulation.pausing import is_pausing, pauses_after_every_step
 from simulation.raft_cluster import RaftWorld
 from simulation.secured.world import SecuredWorld
 from simulation.single_faults.world import DoctorWorld
@@ -133,8 +135,10 @@ def _simulate(
 
 
 def _run(world: World, servers: int | None, until: float | None = None, lines: int = 12) -> Result:
+    has_agents = not isinstance(world, RaftWorld)  # the servers of that world always pause
     try:
-        world.run(until)
+        with pauses_after_every_step() if has_agents and is_pausing(world.seed) else nullcontext():
+            world.run(until)
     except InvariantViolated as violation:
         return format_report(world, violation, servers, lines), 0
     return None, world.histories_checked

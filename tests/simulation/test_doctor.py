@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.pausing import pauses_after_every_step
 from simulation.seeds import WORLDS, simulate
 from simulation.single_faults.expectations import EXPECTATIONS
 from simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
@@ -42,7 +43,8 @@ class SampleTests(SynchronousTestCase):
 
     def test_diskOfClient(self):
         """A fault that only a client agent knows of."""
-        self.assertApplies("outages/full", "faults_are_named")
+        with pauses_after_every_step():
+            self.assertApplies("outages/full", "faults_are_named")
 
     def test_harmless(self):
         """Changes of intentions are no fault."""

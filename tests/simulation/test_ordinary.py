@@ -9,6 +9,7 @@ from simulation.ordinary import slowness
 from simulation.ordinary.operator import OrdinarySetup
 from simulation.ordinary.steps import STEPS
 from simulation.ordinary.world import OrdinaryWorld
+from simulation.pausing import pauses_after_every_step
 from simulation.seeds import simulate
 from tests import failed_seeds, long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
@@ -88,7 +89,8 @@ class OrdinaryTests(SynchronousTestCase):
     @slow
     def test_three(self):
         """Three servers change their addresses, data and roles."""
-        self.assertPasses("three")
+        with pauses_after_every_step():
+            self.assertPasses("three")
 
     @slow
     def test_neighbours(self):

@@ -7,6 +7,7 @@ from unittest.mock import patch
 from twisted.logger import Logger
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.pausing import pauses_after_every_step
 from simulation.secured import world
 from simulation.secured.deployment import DAY
 from simulation.seeds import simulate
@@ -27,7 +28,8 @@ class SecuredTests(SynchronousTestCase):
         """Two years without an operator. Each rule about them has applied."""
         self.patch(world, "OPERATOR_SHARE", 0)
         small = world.SecuredWorld(1, servers=1)
-        small.run()
+        with pauses_after_every_step():
+            small.run()
         for rule in ("cluster_recovers", "requests_succeed", "certificates_are_renewed", "logs_have_no_secrets"):
             self.assertGreater(small.checked[rule], 5, rule)
         self.assertGreater(small.checked["refusals"], 0)

@@ -6,6 +6,7 @@ from collections import deque
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.pausing import pauses_after_every_step
 from simulation.seeds import simulate
 from simulation.years import world
 from simulation.years.world import YEAR, YearsWorld
@@ -30,7 +31,8 @@ def with_wrong_years(case, *years):
     case.patch(world, "YEARS", 0.1)
     case.patch(world, "ROUNDS", {"wrong_year": 1})
     case.patch(world, "WRONG_YEARS", years)
-    return simulate(1, 1, kind="years")
+    with pauses_after_every_step():
+        return simulate(1, 1, kind="years")
 
 
 class YearsTests(SynchronousTestCase):
