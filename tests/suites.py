@@ -4,22 +4,30 @@ The tests that need no other program, in suites for trial: C{trial -j3 tests.sui
   - C{slow} and C{searches} have the tests that are marked with L{tests.slow} and L{tests.long_search}.
   - C{planted} has those with L{tests.planted_error}.
   - C{basic} has all others.
+  - C{agents} has the basic tests with whole agents, for L{tests.tiny_thresholds}.
   - C{changed} has the rules for the whole project, and the basic tests of the packages that have changed.
 """
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Iterable, Iterator
+from inspect import isfunction
 from pathlib import Path
 from unittest import TestCase
 
-from twisted.trial.runner import DestructiveTestSuite, TestLoader, TestSuite
+from twisted.trial.runner import DestructiveTestSuite, ErrorHolder, TestLoader, TestSuite
 
 from tests import ROOT
 
 #: The folders with tests that start agents as processes, or need other programs. Each is a stage of its own.
 OWN_STAGES = ("browser", "interop", "mesh", "real", "released")
+#: The folders that the suite C{agents} leaves out to save time. Their subjects hardly depend on the size of data.
+SMALL_DATA = (
+    *("agent/auto_config", "agent/certificates", "agent/secure", "leader/secure"),
+    *("providers", "proxy", "rules", "testing", "transports"),
+)
 
 
 def has_own_stage(path: Path) -> bool:
@@ -48,6 +56,28 @@ def nearest_modules(changed: Path) -> set[Path]:
     return modules_in(folder, f"test_{changed.stem}.py")
 
 
+def modules_with_agents() -> set[Path]:
+    """Return the test modules that import C{MemoryCluster}, or import a support module that does."""
+
+    def importing(names: Iterable[str], paths: set[Path]) -> set[Path]:
+        statement = re.compile(rf"^from .*\b({'|'.join(map(re.escape, names))})\b", re.M)
+        return {path for path in paths if statement.search((ROOT / path).read_text())}
+
+    modules = modules_in(Path("tests"))
+    support = importing(["MemoryCluster"], modules_in(Path("tests"), "**/*.py") - modules)
+    return importing(["MemoryCluster", *map(_module_name, support)], modules)
+
+
+def uses_cluster(test: TestCase) -> bool:
+    """Return whether a method of a test's class names a cluster. Tests of single parts may rely on thresholds."""
+    codes = (one.__code__ for base in type(test).__mro__ for one in vars(base).values() if isfunction(one))
+    return any("cluster" in name.lower() for code in codes for name in code.co_names + code.co_varnames)
+
+
+def _module_name(path: Path) -> str:
+    return ".".join(path.with_suffix("").parts)
+
+
 def changed_files() -> list[Path]:
     """Return the files that differ from the branch C{main}, or those of the last commit if there are none."""
 
@@ -72,7 +102,7 @@ def _tests(suite: Iterable[TestCase]) -> Iterator[TestCase]:
 
 
 def _load(modules: set[Path], suite: str) -> TestSuite:
-    names = [".".join(path.with_suffix("").parts) for path in sorted(modules)]
+    names = [_module_name(path) for path in sorted(modules)]
     loaded = _tests(TestLoader().loadByNames(names))
     return DestructiveTestSuite([test for test in loaded if suite_of(test) == suite])
 
@@ -81,6 +111,10 @@ def __getattr__(name: str) -> TestSuite:
     """Load a suite when trial asks for it."""
     if name in ("basic", "slow", "searches", "planted"):
         return _load(modules_in(Path("tests")), name)
+    if name == "agents":
+        modules = modules_with_agents().difference(*(modules_in(Path("tests", folder)) for folder in SMALL_DATA))
+        tests = _tests(_load(modules, "basic"))
+        return DestructiveTestSuite([test for test in tests if isinstance(test, ErrorHolder) or uses_cluster(test)])
     if name == "changed":
         rules = {Path("tests/test_layers.py"), *modules_in(Path("tests/rules"))}
         return _load(rules.union(*map(nearest_modules, changed_files())), "basic")

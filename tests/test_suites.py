@@ -12,7 +12,8 @@ from twisted.trial.runner import TestLoader
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT, long_search, planted_error, slow
-from tests.suites import OWN_STAGES, modules_in, nearest_modules, suite_of
+from tests.suites import OWN_STAGES, modules_in, modules_with_agents, nearest_modules, suite_of, uses_cluster
+from tests.tiny_thresholds import tiny_sources, with_values
 
 LOG = """
 [SKIPPED]
@@ -60,6 +61,45 @@ class SelectionTests(SynchronousTestCase):
             ("docs/dns.md", set()),
         ):
             self.assertEqual(nearest_modules(Path(changed)), expected, changed)
+
+
+class TinyThresholdTests(SynchronousTestCase):
+    """The source and the tests of the stage C{tiny}."""
+
+    def test_values(self) -> None:
+        """Constants and defaults are replaced, and nothing else."""
+        source = b"A = %b  # A\nB, C = %b, %b\nAB = 9\nclass K:\n    def f(self, d=%b, e=9): A = 9\n"
+        changed = with_values(source % ((b"1 << 9",) * 4), {"A": "1", "B": "2", "C": "3", "d": "4"})
+        self.assertEqual(changed, source % (b"1", b"2", b"3", b"4"))
+
+    def test_gone(self) -> None:
+        """A name without exactly one definition is an error."""
+        for source in (b"B = 1", b"from b import A", b"A = 1\nA = 2"):
+            self.assertRaises(LookupError, with_values, source, {"A": "0"})
+
+    def test_classes(self) -> None:
+        """A test is chosen if a base of its class has a cluster."""
+
+        class Part(SynchronousTestCase): ...
+
+        class Base(Part):
+            def setUp(self) -> None:
+                self.cluster = None
+
+        class Whole(Base): ...
+
+        self.assertEqual([uses_cluster(Part()), uses_cluster(Whole())], [False, True])
+
+    @slow
+    def test_listed(self) -> None:
+        """Each line of the list changes its module."""
+        self.assertEqual([path for path, source in tiny_sources() if source == (ROOT / path).read_bytes()], [])
+
+    @slow
+    def test_modules(self) -> None:
+        """Tests of clusters are chosen, and those of Raft alone are not."""
+        folders = {path.parent.as_posix() for path in modules_with_agents()}
+        self.assertEqual(folders & {"tests/agent/cluster", "tests/raft"}, {"tests/agent/cluster"})
 
 
 class StageTests(SynchronousTestCase):

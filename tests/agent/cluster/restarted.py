@@ -90,7 +90,7 @@ class RestartCase(SynchronousTestCase):
         self.status, self.check_seconds, self.runs, self.handled = PASSING, 2.0, [], []
         self.patch(check_types, "_MAKERS", dict.fromkeys(check_types._MAKERS, lambda options: _Target(self, options)))
         self.patch(check_types, "find_plugin", lambda name, given: None)
-        self.patch(actions, "_program_handler", lambda words, start: self._handle)
+        self.patch(actions, "_program_handler", lambda *_: self._handle)
         self.disks = disks = FaultyDisks(Random(1))
         stack = ExitStack()
         self.addCleanup(stack.close)

@@ -384,6 +384,7 @@ class DoorTests(OverloadCase):
             self.cluster.advance(0.1)
             running.append(slices.backlog()[0])
         self.assertEqual(running, [1, 0])
+        slices._gap_seconds = 0.0
         self.assertEqual(self.client.ask("GET", "/v1/health/state/any?filter=Name==a").json(), [])
 
 

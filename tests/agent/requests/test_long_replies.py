@@ -114,7 +114,8 @@ class ClusterTests(SynchronousTestCase):
         self.addCleanup(cluster.stop)
         server, client = cluster["server1"], cluster["client1"]
         for start in range(0, LONG_ROWS, 50):
-            writes = [{"KV": {"Verb": "set", "Key": f"many/{number:040}"}} for number in range(start, start + 50)]
+            numbers = range(LONG_ROWS)[start : start + 50]
+            writes = [{"KV": {"Verb": "set", "Key": f"many/{number:040}"}} for number in numbers]
             self.assertEqual(server.ask("PUT", "/v1/txn", writes).status, 200)
         for query in ("recurse", "recurse&pretty", "keys", "recurse"):
             response = client.ask("GET", f"/v1/kv/many?{query}")
