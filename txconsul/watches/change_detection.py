@@ -15,7 +15,6 @@ import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from io import BytesIO
 from typing import TYPE_CHECKING, NamedTuple
 
 from txconsul.backoff import Backoff
@@ -75,7 +74,7 @@ class WatchUpdate:
 
     index: int
     data: object
-    line: bytes
+    line: bytes | bytearray
     cursor: Cursor
 
 
@@ -183,17 +182,17 @@ class ChangeDetector:
             raise BadResponse(f"unexpected format of the agent's response: {error}") from None
 
     def _detect_change(self, index: int, data: object, parts: Iterable[bytes]) -> Steps[WatchUpdate | None]:
-        digest, line = hashlib.sha256(), BytesIO()
+        digest, line = hashlib.sha256(), bytearray()  # joining the parts would copy all of them in one step
         for part in parts:
             digest.update(part)
-            line.write(part)
+            line += part
             yield
         cursor = Cursor(digest.hexdigest())
         if cursor == self._cursor:
             return None
         self._cursor = cursor
-        line.write(b"\n")
-        return WatchUpdate(index, data, line.getvalue(), cursor)
+        line += b"\n"
+        return WatchUpdate(index, data, line, cursor)
 
     def _new_events(self, index: int, data: object) -> WatchUpdate | None:
         """The events after the last reported one; all, if the agent no longer has that one."""

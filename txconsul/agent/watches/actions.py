@@ -55,7 +55,7 @@ def _program_handler(words: list[str], start: Start, slicer: TimeSlicer) -> Hand
     async def run(change: WatchUpdate) -> bool:
         output = OutputTail(OUTPUT_BYTES_MAX)
         with input_file(b"") as stdin:
-            await slicer.run(map(stdin.write, slices(change.line)))
+            await slicer.run(map(stdin.write, slices(memoryview(change.line))))
             stdin.seek(0)
             try:
                 program = start(words, output, stdin=stdin, environment={"CONSUL_INDEX": str(change.index)})

@@ -141,7 +141,7 @@ def _run_program(call: Call, change: WatchUpdate, interruptions: Interruptions) 
     words = shell_words(call.rest, call.environment) if call.flags["shell"] else call.rest
     environment = {**call.environment, "CONSUL_INDEX": str(change.index)}
     with failing("Error starting handler", CannotStartProgram):
-        problem = exit_message(run_child(words, environment, change.line, interruptions))
+        problem = exit_message(run_child(words, environment, bytes(change.line), interruptions))
     if problem:
         raise Failed(f"Error executing handler: {problem}")
 
