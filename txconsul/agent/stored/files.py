@@ -172,7 +172,7 @@ class CacheDirectory(NamedTuple):
         self,
         changes: Mapping[str, FileContent | None],
         sync_contents: bool,
-        must_stop: Callable[[], bool] | None = None,
+        must_stop: Callable[[], bool],
     ) -> ChangeResult:
         """
         Write and delete files in the agent's cache directory. Return the number of bytes written, and an error for each
@@ -198,7 +198,7 @@ class CacheDirectory(NamedTuple):
                 for unusable in (path, path + _NEW):
                     with suppress(OSError):
                         self._delete(unusable)
-            if must_stop is not None and must_stop():
+            if must_stop():
                 break
         try:
             if self.files.is_directory(self.path):

@@ -160,7 +160,7 @@ class StoredFileQueue:
         if not sync_contents:
             self._other |= dict.fromkeys(contents)
         self._job.started()
-        must_stop = None if is_urgent else self._must_end_batch
+        must_stop = (lambda: False) if is_urgent else self._must_end_batch
         work = self._directory.worker.run(self._directory.change, changes, sync_contents, must_stop)
         work.addErrback(partial(self._on_internal_error, names)).addCallback(self._on_written)
 
