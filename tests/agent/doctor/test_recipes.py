@@ -27,6 +27,7 @@ RECIPES = {
     "Two clusters in one datacenter": "test_twoClusters",
     "Servers have different data": "test_differentData",
     "Most servers are lost": "test_mostServersAreLost",
+    "A log entry stops the servers": "test_securedCluster",
     "Memory that keeps growing": "test_debugCommand",
 }
 
@@ -205,7 +206,8 @@ class TableTests(SynchronousTestCase):
         found = {heading for heading, text in sections().items() if re.search(r"(?m)^( *\$ |1\. )", text)}
         self.assertEqual(found - {"Ask the doctor", *RECIPES}, set())
         tests = Path(__file__).read_text() + Path(__file__).with_name("test_advice.py").read_text()
-        tests += (DOCS.parent / "tests/real/test_leaking_plugin.py").read_text()
+        for name in ("test_leaking_plugin.py", "test_failed_entry.py"):
+            tests += (DOCS.parent / "tests/real" / name).read_text()
         for heading, name in RECIPES.items():
             self.assertIn(heading, sections())
             self.assertRegex(tests, rf"def (test_)?{name.removeprefix('test_')}\(")

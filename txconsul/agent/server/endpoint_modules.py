@@ -20,6 +20,7 @@ MODULES = (
     "txconsul.language.query_template",
     "txconsul.records.config_entry.envoy.extensions",
     "txconsul.state.mesh.exported_chains",
+    "txconsul.state.query_template",
 )
 
 

@@ -183,11 +183,12 @@ def recover(call: Call) -> None:
     from txconsul.configuration.own_files import SECURED_AGENT_FILE
     from txconsul.system.owners import explain_denial
 
+    backend_options = call.flags["backend-option"]
     try:
         if target:
-            save_directory(call, Path(path).absolute(), Path(target).absolute())
+            save_directory(call, Path(path).absolute(), backend_options, Path(target).absolute())
             return
-        recover_directory(call, Path(path).absolute())
+        recover_directory(call, Path(path).absolute(), backend_options)
     except PermissionError as error:
         raise Failed(explain_denial(error.filename or path)) from None
     except (TxconsulError, OSError) as error:

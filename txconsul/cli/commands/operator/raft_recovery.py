@@ -29,23 +29,23 @@ from txconsul.storage.disk_thread import Inline
 from txconsul.system.owners import as_owner
 
 
-def recover_directory(call: Call, path: Path) -> None:
+def recover_directory(call: Call, path: Path, backend_options: dict[str, str]) -> None:
     """Show a server's data, and write its peers file for C{-alone}."""
-    with _open_stores(call, path) as (directory, stores):
+    with _open_stores(call, path, backend_options) as (directory, stores):
         node_id = load_node_id(directory.node_id) or ""
         latest = _show_data(call, directory, stores, node_id)
         if call.flags["alone"]:
             _write_peers_file(directory, node_id, call.flags["address"], latest)
 
 
-def save_directory(call: Call, path: Path, target: Path) -> None:
+def save_directory(call: Call, path: Path, backend_options: dict[str, str], target: Path) -> None:
     """Show a server's data, and write it to a snapshot file, which belongs to the caller."""
     if target.parent.resolve().is_relative_to(path.resolve()):
         raise Failed("The file of -save must be outside of the data directory")
     if not target.parent.is_dir() or (target.exists() and not target.is_file()):
         raise Failed(f"Cannot write {target}: -save needs a regular file in an existing directory")
     with TemporaryFile(dir=target.parent) as state:
-        with _open_stores(call, path) as (directory, stores):
+        with _open_stores(call, path, backend_options) as (directory, stores):
             node_id = load_node_id(directory.node_id) or ""
             _show_data(call, directory, stores, node_id)
             try:
@@ -58,13 +58,15 @@ def save_directory(call: Call, path: Path, target: Path) -> None:
 
 
 @contextmanager
-def _open_stores(call: Call, path: Path) -> Iterator[tuple[DataDirectory, OpenBackend]]:
+def _open_stores(
+    call: Call, path: Path, backend_options: dict[str, str]
+) -> Iterator[tuple[DataDirectory, OpenBackend]]:
     """Lock a directory and open its stores, without repairs. Root runs the block as the directory's owner."""
     with as_owner(path) as reachable:
         if not (reachable / "format").exists():
             raise Failed(f"{path} is no data directory of txconsul")
         name = stored_backend(DataDirectory(reachable)) or BUILT_IN
-    backend = find_backend(name, call.flags["backend-option"])  # it imports plugins
+    backend = find_backend(name, backend_options)  # it imports plugins
     with as_owner(path) as reachable, closing(DataDirectory(reachable)) as directory:
         if call.flags["save"]:
             directory.open_for_reading()
