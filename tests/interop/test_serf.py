@@ -232,7 +232,7 @@ class SerfTests(TestCase):
         first = yield self.peer("s1")
         one = yield self.ours("tx1", first)
         yield self.ours("tx2", first)
-        yield self.until(lambda: self.all_see(dict.fromkeys(["s1", "tx1", "tx2"], "alive"), [first], []))
+        yield self.until(lambda: self.all_see(dict.fromkeys(["s1", "tx1", "tx2"], "alive"), [first], self.pools))
         self.logs[0].popen.kill()
         yield self.until(lambda: one.core.members.get("s1").status is MemberStatus.FAILED)
         one.do(lambda node, now: node.force_leave("s1", now))

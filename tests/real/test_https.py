@@ -4,6 +4,7 @@ HTTPS as an agent's users meet it.
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import signal
 import socket
@@ -163,7 +164,8 @@ class HTTPSTests(ProcessTestCase):
             link = self.plain()
             try:
                 link.sendall(data)
-                link.shutdown(socket.SHUT_WR)
+                with contextlib.suppress(OSError):  # the agent may have reset the connection already
+                    link.shutdown(socket.SHUT_WR)
                 while link.recv(1 << 16):
                     pass
             except ConnectionError:
