@@ -10,7 +10,7 @@ import msgspec
 from twisted.internet.task import Clock
 
 from tests.agent.cluster.secured import LoggingTestCase
-from txconsul.agent.stored import items
+from txconsul.agent.stored import items, write_queue
 from txconsul.agent.stored.files import MAGIC, CacheDirectory, FileContent, encode_file, file_name
 from txconsul.agent.stored.item_records import ClusterMarks
 from txconsul.agent.stored.items import StoredItems
@@ -99,6 +99,7 @@ class ItemTests(LoggingTestCase):
 
     def put_many(self):
         """Store ten new items, and return their keys when the first is written and the others form a batch."""
+        self.patch(write_queue, "BATCH_FILES_MAX", 64)
         keys = [str(number) for number in range(10)]
         for key in keys:
             self.stored.put("test", key, b"first")
