@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.request_sizes.measuring import ROOT, RPC, Agents, Case
 from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.rpc.call import request
+from txconsul.rpc_api import large_requests
 from txconsul.rpc_api.config_entry_bodies import CHANGE
 from txconsul.rpc_api.large_requests import ITEMS_MAX, LARGE, check_large, find_token, is_small, needs_administration
 from txconsul.rpc_api.methods import SERVED
@@ -163,3 +164,16 @@ class RPCTests(SynchronousTestCase):
         self.assertRaises(BadMessage, check_large, self.form, pack([1] * (LARGE.values + 1)))
         for value in (b"\x90" * (4 << 20), [{"a": [1]}] * 20_000):
             check_large(self.form, pack(value))
+
+    def test_entryLimit(self) -> None:
+        """A config entry has limits too, for one list and for all its lists and maps."""
+        self.patch(large_requests, "VALUES_MAX", 10)
+        self.patch(large_requests, "LARGE_ENTRY", LARGE._replace(containers=20))
+
+        def check(sources):
+            check_large(CHANGE, pack(pack("service-intentions") + pack({"Entry": {"Sources": sources}})))
+
+        check([{}] * 10)
+        self.assertRaises(BadMessage, check, [{}] * 11)
+        check([{"Permissions": []}] * 8)
+        self.assertRaises(BadMessage, check, [{"Permissions": []}] * 9)

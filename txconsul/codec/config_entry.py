@@ -20,7 +20,7 @@ from txconsul.records.weak_decode import BadValue, from_mapping, go_kind, mappin
 from txconsul.steps import Steps
 
 #: Entries of this kind are a byte string that contains the encoded map.
-_PACKED_TWICE = "proxy-defaults"
+PACKED_TWICE = "proxy-defaults"
 #: This kind has a map whose keys are records.
 _BY_SERVICE = "bound-api-gateway"
 
@@ -32,7 +32,7 @@ _SINGLE = "service-splitter"
 TYPED_ENTRIES = {
     kind: Shape(Kind.RECORD, record, True)
     for kind, record in KINDS.items()
-    if kind not in (_PACKED_TWICE, _BY_SERVICE, _SINGLE)
+    if kind not in (PACKED_TWICE, _BY_SERVICE, _SINGLE)
 }
 
 
@@ -51,7 +51,7 @@ def write_entry(entry: ConfigEntry) -> object:
     value = to_wire(type(entry))(entry)
     if entry.KIND == _BY_SERVICE and value["Services"]:
         value["Services"] = {Name(Name=name): routes for name, routes in value["Services"].items()}
-    return pack(value) if entry.KIND == _PACKED_TWICE else value
+    return pack(value) if entry.KIND == PACKED_TWICE else value
 
 
 def read_entry(kind: object, value: object) -> ConfigEntry:
@@ -66,7 +66,7 @@ def read_entry(kind: object, value: object) -> ConfigEntry:
         record = record_of(kind.decode("utf-8", "surrogateescape"))
     except InvalidRequest as error:
         raise BadMessage(f"{error!s:.80}") from None
-    if record.KIND == _PACKED_TWICE and type(value) is bytes:
+    if record.KIND == PACKED_TWICE and type(value) is bytes:
         value = unpack(value)
     try:
         entry: ConfigEntry = from_wire(record)(value)

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgpack
 
+from txconsul.codec.config_entry import PACKED_TWICE
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, unpack, unpack_first
 from txconsul.codec.limits import VALUES_MAX
 from txconsul.errors import error_text
@@ -35,6 +36,8 @@ SMALL_VALUES_BYTES_MAX = 1 << 20
 SMALL_TXN_READ = BodySize(values=18_000, containers=3200)
 #: The limit of large bodies.
 LARGE = BodySize(values=VALUES_MAX, containers=50_000)
+#: The same for a config entry. The largest one that HTTP accepts has all fields of its objects here.
+LARGE_ENTRY = BodySize(values=20 * VALUES_MAX, containers=2 * VALUES_MAX)
 #: Above L{LARGE}, or above so many items in one list or map, a body needs the permission to write one of these. No HTTP
 #: request of another token leads to more.
 ITEMS_MAX = 50_000
@@ -61,7 +64,7 @@ def _content(form: RequestForm, body: bytes) -> memoryview:
     return memoryview(body)[start:]
 
 
-def _fits(data: bytes | memoryview, limit: BodySize, items_max: int = LARGE.values) -> bool:
+def _fits(data: bytes | memoryview, limit: BodySize, items_max: int) -> bool:
     """Whether one value is well-formed and within a limit. Its parts are not kept in memory."""
     values, containers = limit
 
@@ -99,21 +102,26 @@ def needs_administration(form: RequestForm, body: bytes) -> bool:
     return (form is CHANGE and len(body) > _ENTRY_BYTES_MAX) or not _body_fits(form, body, LARGE)
 
 
-def _body_fits(form: RequestForm, body: bytes, limit: BodySize) -> bool:
+def _body_fits(form: RequestForm, body: bytes, limit: BodySize, items_max: int = ITEMS_MAX) -> bool:
     content = _content(form, body)
     if form is not CHANGE:
-        return _fits(content, limit, ITEMS_MAX)
-    if not _fits(b"\x92" + content, limit, ITEMS_MAX):  # the kind and the request, as a list
+        return _fits(content, limit, items_max)
+    if not _fits(b"\x92" + content, limit, items_max):  # the kind and the request, as a list
         return False
-    fields = unpack(unpack_first(bytes(content))[1])
+    kind, request = unpack_first(bytes(content))
+    fields = unpack(request) if kind == PACKED_TWICE.encode() else None
     entry = fields.get(b"Entry") if type(fields) is dict else None
-    return type(entry) is not bytes or _fits(entry, limit, ITEMS_MAX)  # one kind is encoded twice
+    return type(entry) is not bytes or _fits(entry, limit, items_max)
 
 
 def check_large(form: RequestForm, body: bytes) -> None:
-    """@raise BadMessage: the body exceeds L{LARGE}. A config entry may have as many parts as its bytes allow."""
-    if form is not CHANGE and not _fits(_content(form, body), LARGE):
-        raise BadMessage(f"a request of more than {LARGE.values} values or {LARGE.containers} lists and maps")
+    """Raise L{BadMessage} if a body exceeds L{LARGE}, or a config entry L{LARGE_ENTRY}."""
+    limit = LARGE_ENTRY if form is CHANGE else LARGE
+    if not _body_fits(form, body, limit, VALUES_MAX):
+        raise BadMessage(
+            f"a request of more than {limit.values} values or {limit.containers} lists and maps,"
+            f" or with more than {VALUES_MAX} items in one of them"
+        )
 
 
 def find_token(form: RequestForm, body: bytes) -> Steps[str]:
