@@ -120,7 +120,25 @@ def _prepare(
             raise InvalidRequest(f"Invalid Intention operation: {unknown}")
     if change is None:
         return NoCommit("")
+    _require_local_source(store, change)
     return IntentionRequest(datacenter=request.datacenter, op=op, mutation=change)
+
+
+def _require_local_source(store: Store, change: IntentionMutation) -> None:
+    """
+    Refuse a write by name that would change a peer's source.
+
+    Consul and txconsul apply it to the first source with that name. That must stay so, or their states would differ.
+    """
+    entry, name = store.intentions.entry(change.destination.name), change.source.name
+    if entry is None:
+        return
+    peers = [source.peer for source in filter(None, entry.sources or ()) if source.name == name]
+    if peers and peers[0]:
+        raise BadRequest(
+            f"The first source named {quote(name)} belongs to the peer {quote(peers[0])}, and would be changed."
+            f" Edit the service-intentions config entry {quote(entry.name)} instead, with config read and config write"
+        )
 
 
 def _keeping_metadata(

@@ -1,0 +1,55 @@
+"""A write of an intention by name never changes a peer's source with that name."""
+
+from tests.endpoints.acl.permitted import EndpointTestCase, permitted
+from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.method_registry import NoCommit
+from txconsul.errors import BadRequest, PermissionDenied
+from txconsul.records.command import Command
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.mesh.intentions import Intention
+from txconsul.state.mesh.intentions import Intentions
+
+
+class StoredSourceTests(EndpointTestCase):
+    """The stored entry has a peer's source."""
+
+    def setUp(self):
+        super().setUp()
+        self.patch(Intentions, "in_entries", True)
+
+    def allow(self, name, *peers):
+        sources = tuple(SourceIntention(name=name, peer=peer, action="allow") for peer in peers)
+        entry = ServiceIntentionsConfigEntry(name="db", sources=sources).normalize()
+        self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
+
+    def prepare(self, op, source="web", destination="db", authorizer=ALLOW_ALL):
+        intention = Intention(source_name=source, destination_name=destination, action="deny")
+        return self.call("Intention.Apply", authorizer, op=op, intention=intention)
+
+    def test_peer_first(self):
+        """A write that would be applied to the peer's source is refused, and the error names the config entry."""
+        for op, peers in (("upsert", ["east"]), ("upsert", ["east", ""]), ("delete", ["east", ""])):
+            for source, destination in (("web", "db"), ("*", "db"), ("web", "DB")):
+                self.allow(source, *peers)
+                error = self.assertRaises(BadRequest, self.prepare, op, source, destination)
+                self.assertIn('service-intentions config entry "db"', str(error))
+
+    def test_harmless(self):
+        """A write is applied if the local source comes first, or has another name."""
+        for op, source, action in (("upsert", "web", "deny"), ("delete", "web", None), ("upsert", "WEB", "deny")):
+            self.allow("web", "", "east")
+            self.served.write(Command.INTENTION, self.prepare(op, source))
+            local, remote = self.store.intentions.of(source, "db"), self.store.intentions.of("web", "db", "east")
+            self.assertEqual((local and local.action, remote.action), (action, "allow"))
+
+    def test_nothing_to_delete(self):
+        """Without a local source, a deletion succeeds and changes nothing."""
+        self.allow("web", "east")
+        self.assertIsInstance(self.prepare("delete"), NoCommit)
+
+    def test_permission_first(self):
+        """A token without permission does not learn the peer's name."""
+        self.allow("web", "east", "")
+        for op in ("upsert", "delete"):
+            self.assertRaises(PermissionDenied, self.prepare, op, authorizer=permitted())
