@@ -182,3 +182,56 @@ class RemoteTokensTests(SynchronousTestCase):
         self.assertTrue(found.may("write", "agent", "node"))
         self.assertFalse(found.may("write", "agent", "other"))
         self.assertEqual(self.servers.asked, [])
+
+    def lose_policy(self, afterwards: TxconsulError | None = None) -> RemoteTokenResolver:
+        """
+        Cache a role with a second policy, which it then loses. Only the role is still cached after that.
+
+        @param afterwards: the failure of all requests after the first refusal.
+        """
+        tokens = self.make(token_ttl=1.0, policy_ttl=1.0)
+        policies = {"p": POLICY, "lost": ACLPolicy(id="lost", name="lost", rules='operator = "read"')}
+        usual = self.servers.call
+
+        def call(method: str, request: Any, context: Context) -> Any:
+            self.assertTrue(request.options.allow_stale, "no leader is needed")
+            response = usual(method, request, context)
+            if method == "ACL.TokenRead":
+                return response
+            if method == "ACL.RoleResolve":
+                return ReadResponse(1, [ACLRole(id="r", policies=tuple(ACLLink(id=id) for id in policies))])
+            if set(request.policy_ids) - set(policies):
+                self.servers.problem = afterwards
+                raise PermissionDenied()
+            return ReadResponse(1, [policies[id] for id in request.policy_ids])
+
+        self.patch(self.servers, "call", call)
+        self.assertTrue(self.known(tokens).may("read", "operator"))
+        del policies["lost"]
+        self.clock.advance(2)
+        self.servers.asked.clear()
+        return tokens
+
+    def test_roleLosesPolicy(self) -> None:
+        """A token loses only the policy that its cached role has lost."""
+        found = self.known(self.lose_policy())
+        self.assertEqual((found.may("read", "key", "a"), found.may("read", "operator")), (True, False))
+
+    def test_secondAttemptFails(self) -> None:
+        """If the request without the cache fails, the token is refused: its lost policy is not extended."""
+        for problem, refusal in ((NoKnownServers(), PermissionDenied), (ACLNotFound(), ACLNotFound)):
+            error = self.assertRaises(TokenUnresolved, self.lose_policy(problem).authorizer, "secret")
+            self.failureResultOf(error.known, refusal)
+
+    def test_linksRefusedTwice(self) -> None:
+        """There is no third attempt if the servers keep refusing the roles of a token."""
+        tokens = self.make()
+        usual = self.servers.call
+
+        def call(method: str, request: Any, context: Context) -> Any:
+            self.servers.problem = None if method == "ACL.TokenRead" else PermissionDenied()
+            return usual(method, request, context)
+
+        self.patch(self.servers, "call", call)
+        self.failureResultOf(self.assertRaises(TokenUnresolved, tokens.authorizer, "secret").known, PermissionDenied)
+        self.assertEqual(self.servers.asked, ["ACL.TokenRead", "ACL.RoleResolve"] * 2)

@@ -472,7 +472,18 @@ class RemoteTokenResolver:
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
-        return token, *await self._fetch_links(ask, token, presented, uses_cache)
+        try:
+            return token, *await self._fetch_links(ask, token, presented, options, uses_cache)
+        except PermissionDenied:
+            if not uses_cache:
+                raise
+        # Servers refuse all links if the token has lost one of them, which a cached role may still name.
+        try:
+            return await self._fetch(ask, presented, options, uses_cache=False)
+        except TxconsulError as error:
+            if _is_refusal(error):
+                raise
+        raise PermissionDenied()  # down_policy must not extend what the token has lost
 
     async def _store_and_accept(self, presented: str, original: OriginalToken) -> None:
         """Store new permissions before they apply, so that no restart brings wider ones back."""
@@ -508,11 +519,11 @@ class RemoteTokenResolver:
         )
 
     async def _fetch_links(
-        self, ask: Ask, token: ACLToken, presented: str, uses_cache: bool
+        self, ask: Ask, token: ACLToken, presented: str, options: QueryOptions, uses_cache: bool
     ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
         """Return the roles and policies of a token. They are requested unless they were cached recently."""
         context = Context(token=presented, source="acl")
-        now, options = (self._seconds(), _ANY_SERVER) if uses_cache else (inf, QueryOptions())
+        now, options = (self._seconds(), _ANY_SERVER) if uses_cache else (inf, options)
         roles, ids = self._roles.look_up(role_ids_of(token), now)
         if ids:
             role_request = ACLRoleBatchGetRequest(
