@@ -117,6 +117,20 @@ class TokenTests(_ACLTestCase):
             self.assertRefused(cause, self.write, **(fixed | fields))
         self.assertEqual(self.write(**fixed, secret_id="s"), self.write(accessor_id=GLOBAL))
 
+    def test_kept_identities(self):
+        """An update accepts an identity with an invalid name only if the token has exactly that identity."""
+        for name in ("web1.example.com", "WEB01"):
+            node, service = ACLNodeIdentity(node_name=name, datacenter="dc1"), ACLServiceIdentity(service_name=name)
+            self.served.token("s", 11, node_identities=(node,), service_identities=(service,))
+            for field, own, other in (
+                ("node_identities", node, replace(node, node_name="a.b")),
+                ("node_identities", node, replace(node, datacenter="dc2")),
+                ("service_identities", service, replace(service, service_name="a.b")),
+            ):
+                self.assertEqual(getattr(self.write(accessor_id=GLOBAL, **{field: (own,)}), field), (own,))
+                self.assertRefused("invalid name", self.write, accessor_id=GLOBAL, **{field: (own, other)})
+                self.assertRefused("invalid name", self.write, accessor_id=an_id(1), **{field: (own,)})
+
     def test_names(self):
         """A token gets a name only while all servers know names. One that it has may stay."""
         self.served.token("s", 11, name="old", expiration_time=NO_TIME)

@@ -80,7 +80,7 @@ def prepare_create(
             if from_login
             else "AuthMethod field is disallowed outside of login"
         )
-    return _token_set_command(token, store, from_login)
+    return _token_set_command(token, None, store, from_login)
 
 
 def _expiration_time(token: ACLToken, now: int) -> bytes | None:
@@ -141,14 +141,16 @@ def prepare_update(token: ACLToken, store: Store, leader: LeaderContext) -> ACLT
         expiration_time=expiration,
         create_time=existing.create_time,
     )
-    return _token_set_command(token, store, from_login=False)
+    return _token_set_command(token, existing, store, from_login=False)
 
 
-def _token_set_command(token: ACLToken, store: Store, from_login: bool) -> ACLTokenBatchSetRequest:
+def _token_set_command(
+    token: ACLToken, existing: ACLToken | None, store: Store, from_login: bool
+) -> ACLTokenBatchSetRequest:
     acl = store.acl_policies
     roles = resolve_links(token.roles, "role", acl.role_by_name, acl.role)
     policies = resolve_links(token.policies, "policy", acl.policy_by_name, acl.policy)
-    token = normalize_token(replace(token, roles=roles, policies=policies))
+    token = normalize_token(replace(token, roles=roles, policies=policies), existing)
     return ACLTokenBatchSetRequest(
         tokens=(replace(token, hash=token_hash(token)),),
         allow_missing_links=from_login,

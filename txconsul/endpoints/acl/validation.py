@@ -6,7 +6,7 @@ Source: Consul's documentation of the ACL HTTP API; errors as its clients know t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
@@ -99,12 +99,14 @@ def merge_service_identities(identities: Iterable[ACLServiceIdentity]) -> tuple[
     return tuple(merged) or None
 
 
-def _validate_node_identities(identities: Iterable[ACLNodeIdentity], holder: str) -> tuple[ACLNodeIdentity, ...] | None:
+def _validate_node_identities(
+    identities: Iterable[ACLNodeIdentity], holder: str, stored: Container[object] = ()
+) -> tuple[ACLNodeIdentity, ...] | None:
     for identity in identities:
         for name, value in (("node name", identity.node_name), ("datacenter", identity.datacenter)):
             if not value:
                 raise InvalidRequest(f"Node identity is missing the {name} field on this {holder}")
-        if not is_identity(identity.node_name):
+        if not is_identity(identity.node_name) and identity not in stored:
             raise InvalidRequest(f"Node identity has an invalid name. {_ALLOWED}")
     return tuple(dict.fromkeys(identities)) or None
 
@@ -151,12 +153,14 @@ def normalize_role(role: ACLRole) -> ACLRole:
     )
 
 
-def normalize_token(token: ACLToken) -> ACLToken:
+def normalize_token(token: ACLToken, existing: ACLToken | None) -> ACLToken:
     """
     Validate the identities and templated policies of a token, and remove duplicates.
 
+    @param existing: the token that it replaces. Its identities may stay, since agents get tokens for any node name.
     @raise InvalidRequest: one is not valid.
     """
+    stored = () if existing is None else {*(existing.node_identities or ()), *(existing.service_identities or ())}
     services, templated = dict.fromkeys(token.service_identities or ()), []
     for service in services:
         name = quote(service.service_name)
@@ -164,9 +168,9 @@ def normalize_token(token: ACLToken) -> ACLToken:
             raise InvalidRequest("Service identity is missing the service name field on this token")
         if token.local and service.datacenters:
             raise InvalidRequest(f"Service identity {name} cannot specify a list of datacenters on a local token")
-        if not is_identity(service.service_name):
+        if not is_identity(service.service_name) and service not in stored:
             raise InvalidRequest(f"Service identity {name} has an invalid name. {_ALLOWED}")
-    nodes = _validate_node_identities(token.node_identities or (), "token")
+    nodes = _validate_node_identities(token.node_identities or (), "token", stored)
     for policy in token.templated_policies or ():
         if not policy.template_name:
             raise InvalidRequest("templated policy is missing the template name field on this token")
