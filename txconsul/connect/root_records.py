@@ -13,7 +13,7 @@ Source: the roots that Consul's leaders write.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -37,7 +37,15 @@ def with_active(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[CARo
     """The roots with C{root} as the active one. It replaces a record with the same ID."""
     moment = pack_time(int(now * SECOND))
     others = [other for other in roots if other.id != root.id]
-    return (*[replace(other, active=False, rotated_out_at=moment) if other.active else other for other in others], root)
+    inactive = [
+        _unannounced(replace(one, active=False, rotated_out_at=moment)) if one.active else one for one in others
+    ]
+    return (*inactive, root)
+
+
+def _unannounced(root: CARoot) -> CARoot:
+    """Give an inactive root its own ID in place of a missing key ID, which an operator's certificate may lack."""
+    return root if root.active or root.signing_key_id else replace(root, signing_key_id=root.id)
 
 
 def replacements(roots: Iterable[CARoot]) -> dict[str, str]:
@@ -46,15 +54,25 @@ def replacements(roots: Iterable[CARoot]) -> dict[str, str]:
     return {f"{root.id}/{unpack_time(root.rotated_out_at)}": root.id for root in replaced}
 
 
-def announced(roots: Iterable[CARoot]) -> CARoot | None:
-    """The root that will become the active one; None if there is none."""
-    return next((root for root in roots if not root.active and not root.signing_key_id), None)
+def announced(roots: Sequence[CARoot]) -> CARoot | None:
+    """
+    Return the root that will become the active one; None if there is none.
+
+    Consul and 0.9.0 also list a replaced root without a key ID, if its certificate has none. So such a root counts only
+    while the datacenter still signs as a secondary.
+    """
+    for root in roots:
+        if not root.active and not root.signing_key_id:
+            has_key_id = signing_key_id(read_certificate(root.root_cert))
+            if has_key_id or any(other.active and is_of_secondary(other) for other in roots):
+                return root
+    return None
 
 
 def with_announced(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[CARoot, ...]:
     """The roots with C{root} as the announced one."""
     others = with_trusted([other for other in roots if other.id != root.id], (), now)
-    return (*others, replace(root, active=False, signing_key_id=""))
+    return (*map(_unannounced, others), replace(root, active=False, signing_key_id=""))
 
 
 def is_due_for_replacement(root: CARoot, lifetime: float, now: float) -> bool:
@@ -99,7 +117,7 @@ def with_trusted(roots: Iterable[CARoot], listed: Iterable[CARoot], now: float) 
 
 def _without_signer(root: CARoot) -> CARoot:
     key = signing_key_id(read_certificate(root.root_cert))
-    return replace(root, active=False, intermediate_certs=None, signing_key_id=key)
+    return _unannounced(replace(root, active=False, intermediate_certs=None, signing_key_id=key))
 
 
 def is_of_secondary(root: CARoot) -> bool:

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.connect.making import NOW
+from cryptography import x509
+from msgspec.structs import replace
+
+from tests.connect.making import NOW, key, supplied_root
 from tests.leader.mesh.two_authorities import TwoAuthoritiesTestCase
+from txconsul.connect import root_records
 from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.signing import sign
 from txconsul.endpoints.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.errors import InvalidRequest
 from txconsul.leader.mesh.ca import CHECK_SECONDS, RETRY_SECONDS
@@ -120,3 +125,51 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         self.authority.startService()
         with self.assertRaises(NotPrimaryDatacenter):
             self.served.call("ConnectCA.SignIntermediate", CASignRequest())
+
+
+class NoKeyIdentifierTests(TwoAuthoritiesTestCase):
+    """The primary's active root is an operator's certificate without a subject key identifier."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.authority.startService()
+        settings = supplied_root(7, 1e8)
+        usual = read_certificate(settings["RootCert"])
+        validity = usual.not_valid_before_utc, usual.not_valid_after_utc
+        builder = x509.CertificateBuilder(usual.subject, usual.subject, key(7).public_key(), 1, *validity)
+        settings["RootCert"] = sign(builder.add_extension(x509.BasicConstraints(True, None), True), key(7))
+        self.ordinary = self.active()
+        self.successResultOf(self.configure(self.primary, **settings))
+        (self.odd,) = (root for root in self.roots(self.primary).roots if root.active)
+        self.assertEqual((self.active().id, self.odd.signing_key_id), (self.odd.id, ""))
+
+    def test_replaced(self) -> None:
+        """The secondary follows to the next root."""
+        self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
+        self.check_leaf()
+
+    def test_replacedByOlderPrimary(self) -> None:
+        """It also follows a primary that leaves the key ID of the replaced root empty, as Consul and 0.9.0 do."""
+        self.patch(root_records, "_unannounced", lambda root: root)
+        self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
+        self.check_leaf()
+
+    def test_olderSecondary(self) -> None:
+        """The replaced root gets a key ID, without which a secondary of 0.9.0 takes it for an announced one."""
+        self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
+        self.assertNotIn("", [root.signing_key_id for root in self.roots(self.primary).roots])
+
+    def test_copied(self) -> None:
+        """A secondary's copy of the root is not announced."""
+        self.assertIsNone(root_records.announced(root_records.with_trusted([self.ordinary], [self.odd], NOW)))
+
+    def test_announced(self) -> None:
+        """A promoted secondary can announce such a root."""
+        roots = root_records.with_announced([self.ordinary], self.odd, NOW)
+        self.assertEqual(root_records.announced(roots), replace(self.odd, active=False))
+
+    def test_announcedBesideReplaced(self) -> None:
+        """A promoted secondary can announce its own root beside such a root that an older release has replaced."""
+        replaced = replace(self.odd, active=False, rotated_out_at=self.odd.not_before)
+        roots = root_records.with_announced([replaced, self.ordinary], replace(self.ordinary, id="own"), NOW)
+        self.assertEqual(root_records.announced(roots), roots[-1])
