@@ -287,6 +287,24 @@ class AuthorityTests(SynchronousTestCase):
         self.assertIn("ModifyIndex did not match existing", str(refusal.value))
         self.assertEqual(self.served.store.tables.ca_config.rows[""].config, {**FIRST, "LeafCertTTL": "24h"})
 
+    def edit_short_configuration(self, index_behind: int) -> Deferred[Any]:
+        """Store a configuration to which the next request adds a default setting, and write a change of it."""
+        self.authority.startService()
+        short = CAConfiguration(provider="consul", config={"LeafCertTTL": "48h"})
+        self.successResultOf(self.served.call("ConnectCA.ConfigurationSet", CARequest(config=short)))
+        read = self.served.store.tables.ca_config.rows[""]
+        edited = replace(read, config={"LeafCertTTL": "24h"}, modify_index=read.modify_index - index_behind)
+        return self.served.call("ConnectCA.ConfigurationSet", CARequest(config=edited))
+
+    def test_index_raised_by_initialization(self) -> None:
+        """A ModifyIndex that was just read is accepted, although the request first adds a default setting."""
+        self.successResultOf(self.edit_short_configuration(0))
+        self.assertEqual(self.served.store.tables.ca_config.rows[""].config, {"LeafCertTTL": "24h"})
+
+    def test_outdated_index_before_initialization(self) -> None:
+        """An outdated ModifyIndex is also refused if the request first adds a default setting."""
+        self.assertIn("ModifyIndex did not match", str(self.failureResultOf(self.edit_short_configuration(1)).value))
+
     def test_repeated_with_outdated_index(self) -> None:
         """A change with a ModifyIndex can be sent again."""
         self.successResultOf(self.edit_twice(LeafCertTTL="24h"))

@@ -286,6 +286,8 @@ class CertificateAuthority(Service):
             # The initialization may add a default setting, which would make a repeated request look like a change.
             if stored is None or self._state.active_root() is None or not self._is_unchanged(requested, stored):
                 await self._initialize()
+                if stored is not None and requested.modify_index == stored.modify_index:  # its own write is no conflict
+                    requested = replace(requested, modify_index=self._state.configuration().modify_index)
         except (InvalidRequest, Unavailable):
             # The first configuration does not work. The operator must be able to replace it.
             if _has_same_settings(requested, self._state.configuration()):
