@@ -6,6 +6,7 @@ from itertools import product
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.records.strategies import records
@@ -68,10 +69,27 @@ class EncoderTests(SynchronousTestCase):
         self.assertSame(one)
         self.assertEqual(encode(one), encode(other))
 
-    def test_limits(self):
-        """Negative numbers are encoded. Too large ones, and text that is not UTF-8, are refused."""
-        self.assertSame(CheckServiceNode(service=NodeService(port=-1)))
-        for fields in ({"port": 2**31}, {"id": "\udcff"}, {"tags": ("\udcff",)}, {"meta": {"\udcff": ""}}):
+    def test_lowBits(self):
+        """A number that does not fit keeps its low bits, as after a conversion in Go."""
+        ports = {-1: -1, 2**31 - 1: 2**31 - 1, 2**31: -(2**31), -(2**31) - 1: 2**31 - 1, 2**32: 0, 2**32 + 80: 80}
+        for number, expected in ports.items():
+            decoded = INSTANCE.FromString(encode(CheckServiceNode(service=NodeService(port=number))))
+            self.assertEqual(decoded.Service.Port, expected)
+
+    def test_extremeNumbers(self):
+        """Each field takes any number of 64 bits."""
+        for number in (-(2**63), -1, 2**31, 2**32, 2**63 - 1):
+            fields = {field.attribute: sample(field.shape, "", number) for field in fields_of(CheckServiceNode)}
+            node, service, check = (
+                replace(record, create_index=1, modify_index=1)
+                for record in (fields["node"], fields["service"], fields["checks"][0])
+            )
+            instance = CheckServiceNode(node=node, service=service, checks=(check,))
+            self.assertEqual(INSTANCE.FromString(encode(instance)), build_message(INSTANCE, **write(instance)))
+
+    def test_invalidText(self):
+        """Text that is not UTF-8 is refused."""
+        for fields in ({"id": "\udcff"}, {"tags": ("\udcff",)}, {"meta": {"\udcff": ""}}):
             self.assertRaises(ValueError, encode, CheckServiceNode(service=NodeService(**fields)))
 
     def test_events(self):

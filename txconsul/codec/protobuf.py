@@ -46,6 +46,12 @@ _SCALARS = {
     "uint32": FieldDescriptorProto.TYPE_UINT32,
     "uint64": FieldDescriptorProto.TYPE_UINT64,
 }
+#: The lowest number of each type of integers, and how many numbers it has.
+_RANGES: dict[int, tuple[int, int]] = {
+    FieldDescriptorProto.TYPE_INT32: (-(1 << 31), 1 << 32),
+    FieldDescriptorProto.TYPE_UINT32: (0, 1 << 32),
+    FieldDescriptorProto.TYPE_UINT64: (0, 1 << 64),
+}
 _STRUCT = "google.protobuf.Struct"
 _GOOGLES = {"Struct": struct_pb2, "Duration": duration_pb2, "Timestamp": timestamp_pb2, "Any": any_pb2}
 
@@ -257,6 +263,9 @@ def _raft_index_fields(record: Any) -> dict[str, int]:
 def field_writer(message_field: _FieldDescriptor, record_fields: Field) -> Conversion | None:
     """The conversion of a field's value; None if it is not changed."""
     shape, message = record_fields.shape, message_field.message_type
+    if message_field.type in _RANGES and shape.kind is not Kind.LIST:
+        lowest, count = _RANGES[message_field.type]
+        return lambda number: (number - lowest) % count + lowest  # the low bits, as after a conversion in Go
     if message is None or message.name == "Struct":
         return None
     if message.name == "Duration":
