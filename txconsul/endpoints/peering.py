@@ -203,7 +203,7 @@ def trust_bundles_of_service(
 
 
 def _export_keys_with_peers(store: Store, request: DCSpecificRequest) -> tuple[Key, ...]:
-    return (table("config-entries"), *EXPORTED) if store.tables.peerings.rows else ()
+    return (table("config-entries"), table("service-virtual-ips"), *EXPORTED) if store.tables.peerings.rows else ()
 
 
 @read(

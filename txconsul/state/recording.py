@@ -104,8 +104,10 @@ _LOOKUPS: dict[str, Callable[..., _Keys]] = {
     "upstream_names.decisions.of": lambda source: [frozenset(map(upstream_names.decisions_for, (source, "*")))],
     "upstream_names.destinations.all": lambda: [upstream_names.DESTINATIONS],
     "upstream_names.destinations.has": lambda name: [upstream_names.DESTINATIONS],
+    "upstream_names.destinations.repeated": lambda: [upstream_names.DESTINATIONS],
     "upstream_names.imported.all": lambda: [upstream_names.IMPORTED],
     "upstream_names.services.all": lambda: [upstream_names.SERVICES],
+    "upstream_names.services.repeated": lambda: [upstream_names.SERVICES],
     "usage.counts": lambda: [_SERVICES],
 }
 #: Indexes whose list of names has a watch key.

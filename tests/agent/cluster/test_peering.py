@@ -15,7 +15,11 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import invoke
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.command import Command
 from txconsul.records.peering import PeeringGenerateTokenRequest
+from txconsul.state.commands import encode_command
 from txconsul.testing import MemoryCluster
 
 SHARED = {"Kind": "exported-services", "Name": "default", "Services": [{"Name": "web", "Consumers": [{"Peer": "two"}]}]}
@@ -157,6 +161,27 @@ class PeeringTests(TwoClusters):
         self.ask("server1", "DELETE", "config/exported-services/default")
         self.cluster.advance(2)
         self.assertEqual(self.ask("dc2-client1", "GET", path), [])
+
+    def test_gatewayAfterExport(self) -> None:
+        """A service that is no longer exported does not appear at the peer with the first mesh gateway."""
+        self.share()
+        self.ask("server3", "PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"Native": True}})
+        self.ask("server1", "DELETE", "config/exported-services/default")
+        self.cluster.advance(1)
+        self.ask("server2", "PUT", "agent/service/register", {"Kind": "mesh-gateway", "Name": "mesh", "Port": 8443})
+        self.cluster.advance(2)
+        self.assertEqual(self.ask("dc2-client1", "GET", "health/connect/web?peer=one&stale"), [])
+
+    def test_invalidText(self) -> None:
+        """A service with text that is not UTF-8, which RPC can carry, does not hold up the others."""
+        self.share()
+        for name in "api", "a\udcff":
+            request = RegisterRequest(node="odd", service=NodeService(id=name, service=name, tags=("\udcff",)))
+            self.cluster.leader().agent.server.consensus.propose(encode_command(Command.REGISTER, request), request)
+        self.ask("server1", "PUT", "config", {**SHARED, "Services": [{"Name": "*", "Consumers": [{"Peer": "two"}]}]})
+        self.ask("server1", "PUT", "agent/service/register", {"Name": "later", "Check": {"TTL": "1h"}})
+        self.cluster.advance(1)
+        self.assertEqual(self.seen("later"), [("server1", "critical")])
 
     def test_otherLeaders(self) -> None:
         """After elections on either side, the new leaders connect, and changes from the meantime arrive."""

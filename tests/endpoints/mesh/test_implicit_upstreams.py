@@ -90,6 +90,14 @@ class ResultTests(SynchronousTestCase):
         cluster.put("service-resolver", "alias", Redirect={"Service": "db"})
         self.assertEqual(cluster.names(), ["alias", "api", "db"])
 
+    def test_other_spelling(self) -> None:
+        """Of names that differ only in letter case, the one that got their virtual address is listed."""
+        for owner, other in ("db", "DB"), ("DB", "db"):
+            cluster = Cluster("allow")
+            cluster.register("n1", proxy("p", owner))
+            cluster.add(other, node="n2")
+            self.assertEqual(cluster.names(), [owner])
+
     def test_default_intention_policy(self) -> None:
         """The server's setting counts before the default of ACLs; the caller has no say."""
         for acls, policy, expected in ("allow", "deny", []), ("deny", "allow", ["db"]), ("deny", "", []):
@@ -191,6 +199,15 @@ class WakingTests(SynchronousTestCase):
         self.assertEqual(names_in(self.successResultOf(waiting)), ["api", "db"])
         waiting = cluster.wait()
         cluster.deregister("n1", "api")
+        self.assertEqual(names_in(self.successResultOf(waiting)), ["db"])
+
+    def test_by_first_owner(self) -> None:
+        """The query is woken when one of two spellings gets the virtual address."""
+        cluster = Cluster("allow")
+        cluster.add("db")
+        cluster.add("DB", node="n2")
+        waiting = cluster.wait()
+        cluster.register("n1", proxy("p", "db"))
         self.assertEqual(names_in(self.successResultOf(waiting)), ["db"])
 
     def test_only_by_own_intentions(self) -> None:

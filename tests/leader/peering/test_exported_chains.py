@@ -19,6 +19,7 @@ from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry as Resolver
 from txconsul.records.config_entry.router import ServiceRouterConfigEntry
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
+from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.peer_stream import ExportedInstances
 from txconsul.state.mesh.exported_chains import exported_to, peers_reaching
 
@@ -117,6 +118,17 @@ class ExportedChainTests(SynchronousTestCase):
         self.export(east="*", west="shop")
         self.assertEqual(exported_to(self.here.store, "east"), ["shop", "web"])
         self.assertEqual(exported_to(self.here.store, "west"), ["shop"])
+
+    def test_spellings(self) -> None:
+        """The spelling that owns the virtual address replaces another only if it is exported and has an instance."""
+        switch = SystemMetadataEntry(key="virtual-ips", value="true")
+        self.here.apply(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=switch))
+        self.sidecar("db")
+        self.here.register("n1", service=NodeService(id="DB", service="DB"))
+        self.export(east="*", west="DB")
+        self.assertEqual(exported_to(self.here.store, "east"), ["DB"])
+        self.here.register("n2", service=NodeService(id="db", service="db"))
+        self.assertEqual([exported_to(self.here.store, peer) for peer in ("east", "west")], [["db"], ["DB"]])
 
     def test_peersReaching(self) -> None:
         """A peer reaches the targets of what is exported to it, but not the services on the way, or behind them."""

@@ -23,7 +23,7 @@ from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.mesh.intentions import ANY
 from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
-from txconsul.state.db.watches import Key, instances
+from txconsul.state.db.watches import Key, instances, virtual_ip
 from txconsul.state.schema.upstream_names import DESTINATIONS, IMPORTED, SERVICES, NameList, decisions_for
 
 if TYPE_CHECKING:
@@ -54,8 +54,10 @@ def _watch_keys(request: IntentionUpstreamsRequest) -> tuple[Key, ...]:
 def _service_watch_keys(store: Store, request: IntentionUpstreamsRequest) -> list[Key]:
     """A destination that gets instances becomes a service, too."""
     decisions, allows_others = _policy(store, request)
-    destinations = store.tables.upstream_names.destinations
-    return [SERVICES] if allows_others else [instances(name) for name in decisions if destinations.has(name)]
+    names = store.tables.upstream_names
+    if allows_others:
+        return [SERVICES, *map(virtual_ip, names.services.repeated())]
+    return [instances(name) for name in decisions if names.destinations.has(name)]
 
 
 def _index(store: Store) -> int:
@@ -83,12 +85,18 @@ def _allowed(
         names.all() if allows_others else [ServiceName(name=name) for name in sorted(filter(belongs, decisions))]
     )
     denied = {name.lower() for name, allowed in decisions.items() if not allowed}
-    denied |= {request.service_name.lower(), SERVERS_SERVICE}
+    denied |= {request.service_name.lower(), SERVERS_SERVICE, ANY}
+    # Spellings of one name share a virtual address. Only its owner is listed, so that no other gets its connections.
+    owners = {name: store.virtual_ips.owner(name) for name in names.repeated()} if allows_others else {}
     allowed: list[ServiceName] = []
     for start in range(0, len(candidates), _STEP_NAMES):
         if start:
             yield
-        allowed += [row for row in candidates[start : start + _STEP_NAMES] if row.name.lower() not in denied]
+        allowed += [
+            row
+            for row in candidates[start : start + _STEP_NAMES]
+            if (key := row.name.lower()) not in denied and owners.get(key) in (None, row.name)
+        ]
     if authorizer.reads_every("service"):
         return index, allowed
     return index, (yield from long_reads.filter_readable(authorizer, allowed, _may_read))

@@ -60,6 +60,12 @@ def resources_of(name: str) -> tuple[ExportedResource, ...]:
     return ExportedResource(SERVICE, name), ExportedResource(SERVICE, f"{name}{_PROXY_SUFFIX}", way_to=name)
 
 
+def resources_of_all(names: tuple[str, ...]) -> list[ExportedResource]:
+    """Return the resources for these services, without instances that would replace another's gateways at the peer."""
+    taken = {f"{name.lower()}{_PROXY_SUFFIX}" for name in names}
+    return [one for name in names for one in resources_of(name) if one.way_to or name.lower() not in taken]
+
+
 def keys(store: Store, resource: ExportedResource, datacenter: str) -> tuple[Key, ...]:
     """The keys to watch for the next change of a resource."""
     if resource.way_to:
@@ -70,7 +76,7 @@ def keys(store: Store, resource: ExportedResource, datacenter: str) -> tuple[Key
     if resource.kind == SERVICE:
         return (service(resource.id),)
     if resource.kind == SERVICES:
-        return *EXPORTED, *CHAIN_ENTRIES
+        return *EXPORTED, *CHAIN_ENTRIES, table("service-virtual-ips")
     return (table(ROOTS), table("connect-ca-config")) if resource.kind == BUNDLE else ADVERTISED_KEYS
 
 
@@ -90,7 +96,9 @@ def present_state(store: Store, peer: str, resource: ExportedResource, datacente
             nodes=tuple([_exported_instance(instance) for instance in instances if _is_exported(instance)])
         )
     if resource.kind == SERVICES:
-        return ExportedServiceList(services=tuple(exported_to(store, peer)))
+        # Protobuf cannot have a name that is not UTF-8, and the list must reach the peer without it.
+        names = [name for name in exported_to(store, peer) if name.encode(errors="ignore").decode() == name]
+        return ExportedServiceList(services=tuple(names))
     if resource.kind == BUNDLE:
         return _trust_bundle(store)
     return PeeringServerAddresses(addresses=advertised_addresses(store))

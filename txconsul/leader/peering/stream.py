@@ -246,9 +246,17 @@ class PeerStream:
         if is_sent and resource not in self.refusals.exports:
             return None
         self._sent[resource] = state
-        value = encode(state)
-        if len(value) > MESSAGE_BYTES_MAX:
-            self._log.error("Resource is too large to send peer={name} resource={id}", id=resource.id, name=name)
+        try:
+            value = encode(state)
+            if len(value) > MESSAGE_BYTES_MAX:
+                raise ValueError("it is too large")
+        except ValueError as error:  # also for text that is not UTF-8
+            self._log.error(
+                "Cannot send a resource to peer={name} resource={id}: {error}",
+                id=resource.id,
+                name=name,
+                error=str(error),
+            )
             self.refusals.not_sent(resource)
             return None
         if isinstance(state, ExportedServiceList):
@@ -277,10 +285,11 @@ class PeerStream:
     def _set_exported_services(self, names: tuple[str, ...]) -> None:
         """Update the exported services: these, and no others."""
         self._link.status = replace(self._link.status, exported_services=names)
-        shared = dict.fromkeys([resource for name in names for resource in resources_of(name)])
+        shared = dict.fromkeys(peer_exports.resources_of_all(names))
         self.refusals.keep_exports(shared)
-        for resource in [sent for sent in self._sent if sent.kind == SERVICE and sent not in shared]:
-            del self._sent[resource]
+        followed = (*self._sent, *self._due, *self._waits)
+        for resource in [one for one in followed if one.kind == SERVICE and one not in shared]:
+            self._sent.pop(resource, None)
             self._due.pop(resource, None)
             if resource in self._waits:
                 self._store.watches.cancel(self._waits.pop(resource))

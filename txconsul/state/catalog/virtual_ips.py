@@ -91,6 +91,15 @@ class VirtualIPs:
         row = self._tables.virtual_ips.rows.get((peer.lower(), name.lower()))
         return "" if row is None else virtual_ipv4(_ip_to_number(row.ip))
 
+    def owner(self, name: str) -> str | None:
+        """
+        Return the spelling of a name that has got its virtual address; None if there is no address.
+
+        As in Consul, C{db} and C{DB} share one address, although ACLs and certificates tell them apart.
+        """
+        row = self._tables.virtual_ips.rows.get(("", name.lower()))
+        return None if row is None else row.service.service_name.name
+
     def _shown(self, ip: bytes | None) -> str:
         return (virtual_ipv6 if self.shows_ipv6 else virtual_ipv4)(_ip_to_number(ip))
 

@@ -43,9 +43,21 @@ def _consumers(store: Store, name: str) -> set[str]:
 def exported_to(store: Store, peer: str) -> list[str]:
     """The names that are exported to a peer. C{*} includes those that have only a router, splitter or resolver."""
     names = set(services_of_peer(store, peer))
-    if peer in _consumers(store, _ALL):
+    if exports_all := peer in _consumers(store, _ALL):
         names.update([entry.entry_name for kind in CHAIN_KINDS for entry in store.config_entries.list(kind)])
+    # A peer stores one identity for all spellings of a name: that of the virtual address's owner, if it has instances.
+    for name in [*names]:
+        owner = store.virtual_ips.owner(name) or name
+        if owner != name and (exports_all or owner in names) and _has_instance(store, owner):
+            names.remove(name)
+            names.add(owner)
     return sorted(names - {SERVERS_SERVICE, _ALL})
+
+
+def _has_instance(store: Store, name: str) -> bool:
+    """Return whether an instance has exactly this spelling of a name."""
+    tables = store.tables
+    return any(tables.services.rows[key].service == name for key in tables.services_by_name.keys(name.lower()))
 
 
 def is_in_mesh(store: Store, name: str) -> bool:

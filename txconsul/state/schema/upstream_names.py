@@ -42,7 +42,7 @@ class NameList(Generic[N]):
     @ivar version: grows whenever a name is added or removed.
     """
 
-    __slots__ = ("_counts", "_note", "_ordered", "_record", "_watch_key", "version")
+    __slots__ = ("_counts", "_note", "_ordered", "_record", "_repeated", "_spellings", "_watch_key", "version")
 
     def __init__(self, watch_key: Key, record: Callable[[str, str], N], note: Callable[[Key], object]) -> None:
         """@param record: C{(peer, name) -> row of the list}."""
@@ -51,6 +51,9 @@ class NameList(Generic[N]):
         self._note = note
         self._counts: dict[Pair, int] = {}
         self._ordered: OrderedRows[N] = OrderedRows()
+        #: How many spellings each name in lower case has, and the names with several.
+        self._spellings: dict[str, int] = {}
+        self._repeated: set[str] = set()
         self.version = 0
 
     def all(self) -> list[N]:
@@ -60,6 +63,10 @@ class NameList(Generic[N]):
     def has(self, name: str) -> bool:
         """Whether the list has this name of the own cluster."""
         return ("", name) in self._counts
+
+    def repeated(self) -> list[str]:
+        """Return the names that the list has in several spellings, in lower case."""
+        return sorted(self._repeated)
 
     def count(self, name: Pair, change: int) -> None:
         """One row more or less has this C{(peer, name)}."""
@@ -74,6 +81,10 @@ class NameList(Generic[N]):
             return
         self.version += 1
         self._note(self._watch_key)
+        lower = name[1].lower()
+        if spellings := self._spellings.pop(lower, 0) + change:
+            self._spellings[lower] = spellings
+        (self._repeated.add if spellings > 1 else self._repeated.discard)(lower)
 
 
 class _Counter(NamedTuple, Generic[N, R]):
