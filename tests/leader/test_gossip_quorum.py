@@ -15,6 +15,7 @@ from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
 from txconsul.records.raft.log import Configuration, Server, Suffrage
 from txconsul.swim.messages import MemberState
+from txconsul.swim.probing import PingSample, TimedPing
 
 SERVERS = [Known(id, id, id, NodeStatus.ALIVE) for id in "abc"]
 
@@ -145,6 +146,39 @@ class TrustTests(QuorumTestCase):
         self.assertFalse(self.quorum.is_trusted())
         self.miss("", 1)
         self.assertTrue(self.quorum.is_trusted())
+
+
+class ClientTrustTests(QuorumTestCase):
+    """The leader's gossip misses both followers, in a pool of ten members."""
+
+    def trusts_after(self, seconds, reached):
+        """Let so many other members respond for a time, and return whether gossip is believed about client agents."""
+        self.leader.members, self.leader.missing = 10, ("b", "c")
+        self.leader.ping_sample = lambda: PingSample(reached, (TimedPing(0.0, 0.1),))
+        for _ in range(int(seconds / CHECK_SECONDS)):
+            self.clock.advance(CHECK_SECONDS)
+            self.quorum.check()
+        return self.quorum.is_trusted_about_clients()
+
+    def test_half(self):
+        self.assertTrue(self.trusts_after(8, reached=4))
+
+    def test_lessThanHalf(self):
+        self.assertFalse(self.trusts_after(60, reached=3))
+
+    def test_beforeDecision(self):
+        self.assertFalse(self.trusts_after(OUTAGE_SECONDS, reached=7))
+
+    def test_losesTheRest(self):
+        """Trust ends before the older samples allow a handover."""
+        self.trusts_after(8, reached=7)
+        self.assertFalse(self.trusts_after(2 * CHECK_SECONDS, reached=0))
+
+    def test_halfReturnsFirst(self):
+        """If half of the pool returns before the voters, the other members get time to return too."""
+        self.trusts_after(8, reached=0)
+        self.assertFalse(self.trusts_after(RECOVERY_SECONDS - 1, reached=4))
+        self.assertTrue(self.trusts_after(CHECK_SECONDS, reached=4))
 
 
 class SuccessorTests(QuorumTestCase):

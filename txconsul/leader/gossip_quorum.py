@@ -3,12 +3,13 @@ Notices that the leader's gossip fails while Raft works, as with a closed port o
 
 Such a leader sees healthy members fail, and other agents cannot forward requests to it. It hands over only to a voter
 whose gossip has a quorum, so leadership stays where it is if gossip fails everywhere. It also stays if it reaches half
-of the pool, since its successor would fail all those members.
+of the pool, since its successor would fail all those members. It then believes its gossip about client agents.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
@@ -43,12 +44,19 @@ class GossipQuorum:
         self._failed_earlier: deque[int] = deque(maxlen=_EARLIER_CHECKS)
         self._now = clock.seconds
         self._lacks_since: float | None = None
-        self._trusted_from = self._hands_over_from = self._now()
+        self._trusted_from = self._trusted_about_clients_from = self._hands_over_from = self._now()
         self._has_outage = False
 
     def is_trusted(self) -> bool:
         """Return whether the leader may believe its gossip that a member is gone."""
         return self._now() >= self._trusted_from and self._has_quorum(self._consensus.id)
+
+    def is_trusted_about_clients(self) -> bool:
+        """Return whether the leader may believe its gossip that a client agent is gone."""
+        if not self._has_outage:
+            return self.is_trusted()
+        # Older samples would hide that the leader has just lost the rest of the pool too.
+        return self._now() >= self._trusted_about_clients_from and self._reaches_half_of_pool([*self._samples][-2:])
 
     def check(self) -> None:
         """Take note of a new assessment, and log the start and the end of an outage."""
@@ -64,17 +72,20 @@ class GossipQuorum:
         self._has_outage = self._lacks_since is not None and now - self._lacks_since >= OUTAGE_SECONDS
         if self._has_outage:
             self._trusted_from = now + RECOVERY_SECONDS
+            if not self._reaches_half_of_pool(self._samples):
+                self._trusted_about_clients_from = self._trusted_from
             if not had_outage:
                 self._log.warn(
-                    "This leader has a quorum in Raft, but not in gossip, so it fails and removes no node. Check the"
-                    " gossip key and the LAN gossip port of the servers"
+                    "This leader has a quorum in Raft, but not in gossip, so it fails and removes no server, and"
+                    " client agents only while it reaches half of the pool. Check the gossip key and the LAN gossip"
+                    " port of the servers"
                 )
         elif had_outage:
             self._log.info("This leader has a quorum in gossip again")
 
     def take_hand_over(self) -> ServerChange | None:
         """Return the leadership transfer that is due, if there is one, and postpone the next."""
-        if not self._has_outage or self._now() < self._hands_over_from or self._reaches_half_of_pool():
+        if not self._has_outage or self._now() < self._hands_over_from or self._reaches_half_of_pool(self._samples):
             return None
         # Consul and older releases report no missing servers, so they come last. They never hand over again.
         for server in sorted(self._reporting(), key=lambda server: not server.stats.missing_in_gossip):
@@ -85,14 +96,14 @@ class GossipQuorum:
                 return ServerChange(ChangeKind.HAND_OVER, server.id, server.address, known.name)
         return None
 
-    def _reaches_half_of_pool(self) -> bool:
+    def _reaches_half_of_pool(self, samples: Iterable[PingSample]) -> bool:
         """Return whether other members respond to pings, and are at least half of the pool with this leader."""
         alive, failed = self._group.member_counts()
         size = alive + max(failed - min(self._failed_earlier, default=0), 0)
         known = {server.id for server in self._group.servers()}
         if any(server.id not in known for server in self._reporting()):
             size = max(size, self._autopilot.count_nodes())  # after a restart, gossip knows only those that it reaches
-        reached = max(sample.reached for sample in self._samples)
+        reached = max(sample.reached for sample in samples)
         return reached > 0 and 2 * (reached + 1) >= size
 
     def _reporting(self) -> list[ServerHealth]:

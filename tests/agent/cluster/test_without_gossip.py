@@ -107,12 +107,33 @@ class TwoSitesTests(GossipTestCase):
             self.cluster.wire.block(far, near, kind, 8301)
 
     def test_largerSite(self):
-        """A leader with three of five members stays, and fails no node."""
+        """A leader with three of five members stays, and fails no server."""
         self.start(clients=2)
         before = self.term(), self.checks(self.cluster.agents.values())
         self.cut(2)
         self.cluster.advance(60)
         self.assertEqual((self.term(), self.checks(self.cluster.agents.values())), before)
+
+    def failed(self):
+        return [check["Node"] for check in self.get("health/state/critical")]
+
+    def test_crashedClient(self):
+        """A leader that stays fails a client agent that crashes."""
+        self.start(clients=3)
+        self.cut(3)
+        self.cluster.advance(20)
+        self.cluster.clients[0].kill()
+        self.cluster.advance(40)
+        self.assertEqual(self.failed(), ["client1"])
+
+    def test_clientBeyondCut(self):
+        """A leader that stays also fails a healthy client agent of the other site, until gossip returns."""
+        self.start(clients=4)
+        self.cut(3)
+        self.cluster.advance(60)
+        self.assertEqual(self.failed(), ["client4"])
+        self.cluster.mend()
+        self.cluster.until(lambda: not self.failed(), 240)
 
     def test_smallerSite(self):
         """A leader with two of five members hands over."""

@@ -17,6 +17,7 @@ from txconsul.leader.autopilot import Autopilot
 from txconsul.leader.catalog.member_registration import own_registration
 from txconsul.leader.catalog.reconcile import INTERVAL_SECONDS, RETRY_SECONDS, Reconcile
 from txconsul.leader.catalog.unseen_agents import UnseenAgents
+from txconsul.leader.gossip_quorum import GossipQuorum
 from txconsul.leader.guards import OpenAdmission
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.raft.autopilot import Known, NodeStatus
@@ -220,6 +221,33 @@ class ReconcileTests(SynchronousTestCase):
         self.raft.servers |= dict.fromkeys("xy", Suffrage.VOTER)
         self.hear(client("c", MemberStatus.FAILED))
         self.assertEqual(self.health("c"), "passing")
+
+    def stay_without_quorum(self) -> None:
+        """Lead the server b and the client agent c, and then believe gossip only about client agents."""
+        self.lead(server("b"), client("c"))
+        self.patch(GossipQuorum, "is_trusted", lambda _: False)
+        self.patch(GossipQuorum, "is_trusted_about_clients", lambda _: True)
+
+    def test_failedWhileStaying(self) -> None:
+        """A leader that stays without a quorum in gossip fails only client agents."""
+        self.stay_without_quorum()
+        self.hear(server("b", MemberStatus.FAILED))
+        self.hear(client("c", MemberStatus.FAILED))
+        self.assertEqual([*map(self.health, "bc")], ["passing", "critical"])
+
+    def test_leftWhileStaying(self) -> None:
+        """Of the members that have left, such a leader deregisters only client agents."""
+        self.stay_without_quorum()
+        self.hear(server("b", MemberStatus.LEFT))
+        self.hear(client("c", MemberStatus.LEFT))
+        self.assertEqual([*map(self.health, "bc")], ["passing", ""])
+
+    def test_unknownWhileStaying(self) -> None:
+        """Of the nodes that gossip does not know, such a leader deregisters only client agents."""
+        self.stay_without_quorum()
+        del self.gossip.all["b"], self.gossip.all["c"]
+        self.served.clock.advance(INTERVAL_SECONDS)
+        self.assertEqual([*map(self.health, "bc")], ["passing", ""])
 
     def test_nothingToWithhold(self) -> None:
         """Without a quorum in gossip, a failure that is already in the catalog causes no early round."""

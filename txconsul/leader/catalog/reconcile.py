@@ -36,6 +36,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import ChangeKind, ServerChange, TooManyRemovals, addition, moves
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.query import ITSELF
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -170,7 +171,7 @@ class Reconcile(Service):
         if self._members.get(self._own.node) is None:  # before the pool is open, no other member is known
             self._enqueue(self._own.node, self._reconcile_own)
             return
-        if not self._membership.gossip.is_trusted():
+        if not self._membership.gossip.is_trusted_about_clients():
             self._forgets_from = self._clock.seconds() + INTERVAL_SECONDS
         if self._clock.seconds() >= self._forgets_from:
             for name in self._without_member():
@@ -246,12 +247,12 @@ class Reconcile(Service):
             return None
         if member.status is MemberStatus.FAILED:
             writes = member_registration.writes_for_failed(store, self._members, datacenter, name)
-            return self._write_absence(writes, "its node ID is alive with another name")
+            return self._write_absence(name, writes, "its node ID is alive with another name")
         if member.status is MemberStatus.LEFT and not self._is_own(member):  # the next leader deregisters this server
             is_reaped = self._members.get(member.name) is None
             if not is_reaped and member_registration.has_returned(store, member):
                 return None
-            return self._write_absence(member_registration.writes_for_gone(store, datacenter, name))
+            return self._write_absence(name, member_registration.writes_for_gone(store, datacenter, name))
         if member.status is not MemberStatus.ALIVE:
             return None
         if self._is_own(member) and not self._acls_enabled:
@@ -274,12 +275,14 @@ class Reconcile(Service):
         return self._register(member_registration.gossiped_part(self._own) if self._acls_enabled else self._own)
 
     def _forget(self, name: str) -> Deferred[None] | None:
+        if not self._believes_absence(name):
+            return None
         return self._after(self._unseen.keep(name), lambda: self._deregister_forgotten(name))
 
     def _deregister_forgotten(self, name: str) -> Deferred[None] | None:
         if not member_registration.is_forgotten(self._store, self._members, name):  # it has joined meanwhile
             return None
-        return self._write_absence(member_registration.writes_for_gone(self._store, self._own.datacenter, name))
+        return self._write_absence(name, member_registration.writes_for_gone(self._store, self._own.datacenter, name))
 
     def _is_ours(self, member: Member, server: ServerParts | None) -> bool:
         """Whether this is an agent of this datacenter. The pool may have others, which are not in the catalog."""
@@ -353,10 +356,21 @@ class Reconcile(Service):
         """Write when an earlier change is done."""
         return write() if before is None else before.addCallback(lambda _: write())
 
-    def _write_absence(self, requests: list[Write], reason: str = _LEFT) -> Deferred[None] | None:
+    def _believes_absence(self, name: str) -> bool:
+        """Return whether the leader may believe its gossip that the node with this name is gone."""
+        gossip, member = self._membership.gossip, self._members.get(name)
+        if member is None:
+            is_server = (name.lower(), SERVERS_SERVICE) in self._store.tables.services.rows
+        else:
+            is_server = server_of(member) is not None
+        return gossip.is_trusted() if is_server else gossip.is_trusted_about_clients()
+
+    def _write_absence(self, name: str, requests: list[Write], reason: str = _LEFT) -> Deferred[None] | None:
         """Fail or deregister a node. If the leader's own gossip may be at fault, the round is repeated instead."""
-        if requests and not self._membership.gossip.is_trusted():
-            self._error = "no node is failed or deregistered until the leader gossips with a quorum of the voters"
+        if requests and not self._believes_absence(name):
+            self._error = (
+                "some nodes are not failed or deregistered until the leader gossips with a quorum of the voters"
+            )
             return None
         return self._write(requests, reason)
 
