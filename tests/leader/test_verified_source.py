@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from twisted.internet.defer import succeed
+from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.leader.roles import RoleLeader, identity, member
@@ -15,7 +15,7 @@ from txconsul.leader.replication import ReplicationLoss, ReplicationPaused
 from txconsul.leader.replication_sources import CHECK_SECONDS, PROMOTION_SECONDS, ReplicationSources
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.serf.messages import MemberStatus
-from txconsul.state.descent import PRIMARY_KEY
+from txconsul.state.descent import PRIMARY_KEY, stored_descent
 
 REFUSED = {"servers": "Permission denied"}
 
@@ -124,6 +124,62 @@ class AcceptanceTests(VerifyingTestCase):
         self.assert_follows(self.source(leader, identity("o")))
         self.assert_follows(self.source(leader, ClusterIdentity(), REFUSED, datacenter="dc5"))
         self.assertEqual(leader.consensus.last_index, written)
+
+
+class HiddenDescentTests(VerifyingTestCase):
+    """The list of promotions that is stored while the token may not read that of the primary."""
+
+    def hiding(self, leader, losses=(), **facts):
+        return self.source(leader, identity(servers=(), **facts), REFUSED, losses=losses)
+
+    def assert_descent(self, leader, descent):
+        self.assertEqual((leader.agreement.stored(), stored_descent(leader.store, "dc1")), ("dc0", tuple(descent)))
+
+    def test_followed(self):
+        """A datacenter keeps its list, whatever its role was."""
+        for leader, descent in (
+            (RoleLeader().with_own_data(), "o"),
+            *[(following(primary, "oa", roots="r"), "oa") for primary in ("dc0", "dc1", "dc9")],
+        ):
+            source = self.hiding(leader.with_root(), roots="rs")
+            for _ in range(2):
+                self.assert_follows(source)
+                self.assert_descent(leader, descent)
+
+    def test_confirmed(self):
+        leader = following("dc9", "oa")
+        self.successResultOf(self.hiding(leader).confirm(dry_run=False))
+        self.assert_descent(leader, "oa")
+
+    def test_overlappingChecks(self):
+        """A check that ends after another has accepted the primary keeps the list too."""
+        leader, loss = following("dc9", "oa"), Deferred()
+        source = self.hiding(leader, losses=[("keys", 0)])
+        results = [succeed(ReplicationLoss("keys", 0)), loss]
+        source.replications[0].loss = lambda diverged_at: results.pop()
+        first = Deferred.fromCoroutine(source.before_query(0))
+        self.assert_follows(source)
+        loss.callback(ReplicationLoss("keys", 0))
+        self.successResultOf(first)
+        self.assert_descent(leader, "oa")
+
+    def test_readableLater(self):
+        leader = following("dc9", "o")
+        self.assert_follows(self.hiding(leader))
+        self.assert_follows(self.source(leader, identity("oa")))
+        self.assert_descent(leader, "oa")
+
+    def test_primaryWithoutList(self):
+        """The list is dropped if the new primary shows that it has none, as Consul does."""
+        leader = following("dc9", "o")
+        self.assert_follows(self.source(leader, identity()))
+        self.assert_descent(leader, "")
+
+    def test_otherCluster(self):
+        """The list is dropped for a cluster that is known to have other data."""
+        for leader in (following("dc9", "o").with_root(cluster="u"), following("dc0", "o", acls="1")):
+            self.assert_follows(self.hiding(leader, roots="s", acls="2"))
+            self.assert_descent(leader, "")
 
 
 class LossTests(VerifyingTestCase):

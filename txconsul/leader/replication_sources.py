@@ -150,6 +150,19 @@ class VerifiedSource(ReplicationSource):
             self._last_seen = now
         return seen
 
+    def _identity_to_store(self, seen: SeenIdentity) -> ClusterIdentity:
+        """
+        Return the seen identity, with the own descent if the token may not read that of a new primary.
+
+        Without a list, a later promotion of this datacenter would hide the promotions that it has missed. With another
+        trust domain, the primary has unrelated data, which the own list does not describe.
+        """
+        if "servers" not in seen.errors or not self._is_new_primary():
+            return seen.identity
+        own, other = self._known(), seen.identity
+        is_unrelated = own.trust_domain and other.trust_domain not in ("", own.trust_domain)
+        return other if is_unrelated else msgspec.structs.replace(other, descent=own.descent)
+
     async def _is_known(self, seen: SeenIdentity) -> bool:
         if self._is_new_primary() and (is_newer := self._is_newer(seen)) is not None:
             return is_newer
@@ -230,6 +243,7 @@ class VerifiedSource(ReplicationSource):
         @raise ReplicationPaused: it is another cluster, and to follow it would lose data.
         """
         resumptions, seen = self._resumptions, await self._read()
+        identity = self._identity_to_store(seen)  # now, since another check may accept the primary meanwhile
         try:
             is_known = await self._is_known(seen)
         except UnknownIdentity as error:
@@ -238,9 +252,9 @@ class VerifiedSource(ReplicationSource):
                 f" {error}. If it is a new one, {self._remedy()}"
             ) from None
         if is_known:
-            await self._writing.run(self._update, seen.identity)
+            await self._writing.run(self._update, identity)
         elif not (losses := await self._recent_losses(seen.identity)):
-            await self._writing.run(self._follow, seen.identity)
+            await self._writing.run(self._follow, identity)
         elif resumptions != self._resumptions:
             raise Unavailable(f"datacenter {self.datacenter} was restored or confirmed during the query")
         else:
@@ -321,6 +335,7 @@ class VerifiedSource(ReplicationSource):
     async def confirm(self, dry_run: bool) -> SourceConfirmation:
         """Accept the cluster that responds now, if it is not known to be the same one."""
         known, seen = self._known(), await self._read()
+        identity = self._identity_to_store(seen)
         try:
             if await self._is_known(seen):
                 return SourceConfirmation(source=self.datacenter)
@@ -334,7 +349,7 @@ class VerifiedSource(ReplicationSource):
                 deletions.append(PendingDeletions(subject=replication.subject, error=str(error)))
         own_losses = (await self._describe_losses(seen.identity) or "nothing") if self._is_first() else ""
         if not dry_run:
-            await self._writing.run(self._remember, seen.identity)
+            await self._writing.run(self._remember, identity)
             self._log.warn("An operator has confirmed the new cluster of datacenter={name}", name=self.datacenter)
             self._resume()
         return SourceConfirmation(
