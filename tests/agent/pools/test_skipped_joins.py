@@ -39,6 +39,70 @@ class ClientJoinTests(MemoryPoolCase):
         self.assertTrue(self.contacts_member())
 
 
+class BlockedPacketsTests(MemoryPoolCase):
+    """The client agent n4 has joined a pool with the servers n1 and n2 and the client agent n3."""
+
+    def setUp(self):
+        super().setUp()
+        self.server, self.node = self.open(1, tags=SERVER), self.open(4)
+        for node in (self.open(2, tags=SERVER), self.open(3), self.node):
+            node.join(*self.server.address)
+            self.advance(0.2)
+
+    def skip_joins(self, numbers="123", blocked="12"):
+        """Block the packets to some members, and make a pass over the addresses of members."""
+        for number in blocked:
+            self.wire.block("n4", f"n{number}", "UDP", 7946)
+        client = ClientJoin(self.node, is_automatic=False)
+        for number in numbers:
+            client.join(f"10.0.0.{number}", 7946)
+
+    def further_joins(self):
+        self.advance(15)
+        return self.node.join_count - 1
+
+    def test_packetsPass(self):
+        self.skip_joins(blocked="")
+        self.assertEqual(self.further_joins(), 0)
+
+    def test_oneServerSilent(self):
+        """The server that responds spreads the agent's state."""
+        self.skip_joins(blocked="1")
+        self.assertEqual(self.further_joins(), 0)
+
+    def test_firstPingsLost(self):
+        self.skip_joins()
+        self.advance(1.2)
+        self.wire.mend()
+        self.assertEqual(self.further_joins(), 0)
+
+    def test_agentWasBusy(self):
+        """A pause of the agent itself does not use up the time for responses."""
+        self.skip_joins(blocked="")
+        self.clock.advance(5)
+        self.assertEqual(self.further_joins(), 0)
+
+    def test_allServersSilent(self):
+        self.skip_joins()
+        self.assertEqual(self.further_joins(), 1)
+
+    def test_onlyClientSkipped(self):
+        self.skip_joins("3")
+        self.assertEqual(self.further_joins(), 1)
+
+    def test_joinFails(self):
+        """The next server is joined if the first one cannot be reached at all."""
+        self.wire.block("n4", "n1", "TCP", 7946)
+        self.skip_joins()
+        self.assertEqual(self.further_joins(), 1)
+
+    def test_leaving(self):
+        self.skip_joins()
+        self.node.leave()
+        self.advance(15)
+        self.assertEqual(self.node.counts["tcp.connect"], 1)
+
+
 class FloodJoinTests(MemoryPoolCase):
     """The server n1 is alive in the LAN pool, and was joined to the WAN pool."""
 
