@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.agent.local_agent import NODE, LocalAgent, fields
-from txconsul.agent.local import catalog_diff
+from txconsul.agent.local import antientropy, catalog_diff
 from txconsul.agent.local.antientropy import (
     ADDRESSES_SECONDS,
     INTERVAL_SECONDS,
@@ -398,6 +398,17 @@ class SyncTests(SynchronousTestCase):
         self.register("web")
         self.agent.clock.advance(0)
         self.assertEqual([*self.agent.services()], ["web"])
+
+    def test_addressBesideRefused(self) -> None:
+        """A refused registration does not delay the comparison that fetches another service's virtual address."""
+        self.agent.local.add_service(NodeService(id="bad", service="bad", address="0.0.0.0"))
+        self.agent.clock.pump([1] * 100)
+        compared = []
+        self.patch(antientropy, "compare", lambda *arguments: compared.append(1) or compare(*arguments))
+        for count, id in enumerate("abc", 1):
+            self.agent.local.add_service(NodeService(id=id, service=id, port=80, connect=ServiceConnect(native=True)))
+            self.agent.clock.pump([0, ADDRESSES_SECONDS, 0])
+            self.assertEqual(len(compared), count)
 
     def test_noLeader(self) -> None:
         """Without a leader, nothing is lost; when there is one, everything is sent."""

@@ -7,6 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryCluster
 
 ROOT = "00000000-aaaa-4aaa-8aaa-000000000001"
@@ -68,3 +69,17 @@ class UsualTokensTests(SynchronousTestCase):
         self.start("b", {"name": "web"})
         self.assertEqual([row["Node"] for row in self.ask("GET", "catalog/nodes")], ["b", "server1"])
         self.assertEqual(self.services("b"), {"web": "web"})
+
+    @slow
+    def test_repairBesideRefused(self) -> None:
+        """The catalog is repaired although the servers refuse one service, and another one changes every second."""
+        check = {"ttl": "1h"}
+        self.start(
+            "a", {"name": "odd", "address": "0.0.0.0", "check": check}, {"name": "db"}, {"name": "web", "check": check}
+        )
+        self.ask("PUT", "catalog/deregister", {"Node": "a", "ServiceID": "db"})
+        for status in ("passing", "warning") * 16:
+            self.client.ask("PUT", "/v1/agent/check/update/service:web", {"Status": status}, {"X-Consul-Token": ROOT})
+            self.cluster.advance(1)
+            self.assertEqual(self.ask("GET", "health/checks/web")[0]["Status"], status)
+        self.assertEqual(sorted(self.services("a")), ["db", "web"])

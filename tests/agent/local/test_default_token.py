@@ -1,4 +1,4 @@
-"""What was registered without a token follows the agent's default token."""
+"""What was registered without a token follows the agent's default token, or else uses the stored one."""
 
 from __future__ import annotations
 
@@ -67,3 +67,80 @@ class DefaultTokenTests(LoggingTestCase):
         for _ in range(10):
             self.cluster.advance(0.2)
             self.assertEqual(self.get("agent/checks")["alias"]["Status"], "passing")
+
+    def register_all(self):
+        """Register one object of each kind without a token, and return what the catalog then has."""
+        web = {"Name": "web", "Port": 80, "Check": {"TTL": "1h"}, "Connect": {"SidecarService": {}}}
+        self.put("agent/service/register", web, secret="")
+        self.put("agent/check/register", {"Name": "disk", "TTL": "1h", "Status": "passing"}, secret="")
+        self.put("agent/service/maintenance/web?enable=true", secret="")
+        self.put("agent/maintenance?enable=true", secret="")
+        self.cluster.advance(2)
+        self.assertEqual(len(self.listed()), 8)
+        return self.listed()
+
+    def listed(self):
+        checks = {check["CheckID"] for check in self.get("health/node/client1")}
+        return {*self.get("catalog/node/client1")["Services"], *checks} - {"serfHealth"}
+
+    def set_default(self, secret):
+        self.put("agent/token/default", {"Token": secret})
+
+    def test_storedToken(self):
+        """The stored token is used if the default token is empty, too narrow or unknown."""
+        expected = self.register_all()
+        for secret in ("", self.token('key "a" { policy = "read" }')["SecretID"], "unknown"):
+            self.set_default(secret)
+            self.resync()
+            self.assertEqual(self.listed(), expected)
+
+    def test_secret(self):
+        """No response and no line of the log has the stored token, also when it is denied."""
+        self.register_all()
+        self.rotate()
+        self.set_default("")
+        self.resync()
+        self.assertTrue(self.lines("blocked by ACLs"))
+        paths = ("services", "checks", "self", "service/web-sidecar-proxy", "health/service/id/web")
+        self.assertNotIn(self.old["SecretID"], repr([self.lines(), *(self.get(f"agent/{path}") for path in paths)]))
+
+    def test_ownTokenDeleted(self):
+        """The default token of the registration does not replace the own token of a sidecar."""
+        sidecar = {"SidecarService": {"Token": self.new["SecretID"]}}
+        self.put("agent/service/register", {"Name": "web", "Port": 80, "Connect": sidecar}, secret="")
+        ask(self.client, "DELETE", f"acl/token/{self.new['AccessorID']}")
+        self.resync()
+        self.assertEqual(self.listed(), {"web"})
+
+    def test_anonymous(self):
+        """A deleted stored token does not block a service that may be registered without any token."""
+        self.put("agent/service/register", {"Name": "web"}, secret="")
+        self.put("acl/token/00000000-0000-0000-0000-000000000002", {"Policies": self.old["Policies"]})
+        self.rotate()
+        self.set_default("")
+        self.resync()
+        self.assertEqual(self.listed(), {"web"})
+
+    def test_reads(self):
+        """Sidecars and aliases read with the stored token if the default token is denied or empty."""
+        self.register_all()
+        self.put("agent/check/register", {"Name": "alias", "AliasNode": "server1"}, secret="")
+        for secret, protocol in (("unknown", "http"), ("", "grpc")):
+            self.set_default(secret)
+            self.cluster.advance(2)
+            self.put("config", {"Kind": "service-defaults", "Name": "web", "Protocol": protocol})
+            self.cluster.advance(2)
+            self.assertEqual(self.get("agent/service/web-sidecar-proxy")["Proxy"]["Config"], {"protocol": protocol})
+            self.assertEqual(self.get("agent/checks")["alias"]["Status"], "passing")
+
+    def test_customizations(self):
+        """A proxy is in the catalog without its Envoy JSON only if neither token has C{mesh:write}."""
+        wide, config = self.token(RULES + ' mesh = "write"'), {"envoy_local_cluster_json": "{}"}
+        self.set_default(wide["SecretID"])
+        proxy = {"DestinationServiceName": "web", "Config": config}
+        self.put("agent/service/register", {"Name": "p", "Kind": "connect-proxy", "Port": 1, "Proxy": proxy}, secret="")
+        for stored, present, expected in ((wide, self.new["SecretID"], config), (self.old, "unknown", {})):
+            self.put(f"acl/token/{wide['AccessorID']}", {"Policies": stored["Policies"]})
+            self.set_default(present)
+            self.resync()
+            self.assertEqual(self.get("catalog/service/p")[0]["ServiceProxy"].get("Config", {}), expected)

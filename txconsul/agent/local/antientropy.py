@@ -15,12 +15,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, DeferredList, fail, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
@@ -41,6 +42,7 @@ from txconsul.agent.local.catalog_diff import (
     status_request,
 )
 from txconsul.agent.local.local_state import EVERYTHING, LocalService, LocalState
+from txconsul.agent.local.stored_tokens import try_tokens
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.backoff import Backoff, spread_seconds
@@ -239,7 +241,7 @@ class AntiEntropy(Service):
         self._round = sync_round = Deferred.fromCoroutine(self._sync(is_full))
         sync_round.addCallback(self._schedule_full_sync, is_full)
         # The next round must follow also after an error.
-        sync_round.addErrback(self._schedule_retry)
+        sync_round.addErrback(self._schedule_retry, is_full)
         sync_round.addBoth(self._finish_round)
 
     def _finish_round(self, _: object) -> None:
@@ -267,14 +269,18 @@ class AntiEntropy(Service):
         if self.refused:
             retry_at = self._clock.seconds() + REFUSED_RETRY_SECONDS * scale(self._nodes())
             self._full_sync_at = min(self._full_sync_at, retry_at)
+        self._schedule_early_comparison()
+
+    def _schedule_early_comparison(self) -> None:
+        """Bring the next full comparison forward if a successful request of the last round needs one."""
         if self._compare_again:
             self._compare_again = False
-            self._full_sync_at = self._clock.seconds() + RETRY.first
+            self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + RETRY.first)
         if self._addresses_due:
             self._addresses_due = False
             self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + ADDRESSES_SECONDS)
 
-    def _schedule_retry(self, reason: Failure) -> None:
+    def _schedule_retry(self, reason: Failure, is_full: bool) -> None:
         if reason.check(CancelledError) and not self.running:
             return
         self._job.failed(error_text(reason))
@@ -282,9 +288,14 @@ class AntiEntropy(Service):
         wait = RETRY.pause(self._failures, self._rng)
         self._unreachable = not reason.check(RequestRefused)
         self._local.set_sending(at_once=not self._unreachable)
+        if not is_full and not self._unreachable:
+            # Each change sends a refused registration again, which must not postpone the full comparison.
+            wait = min(wait, max(self._full_sync_at - self._clock.seconds(), 0.0))
         self._full_sync_at = self._clock.seconds() + wait
         if self._unreachable:
             self.on_unreachable()
+        elif not reason.check(TooManyRequests):
+            self._schedule_early_comparison()
         self._log.warn("Cannot update the catalog, retry in {wait:.1f} s: {error}", wait=wait, error=error_text(reason))
 
     async def _sync(self, is_full: bool) -> None:
@@ -325,10 +336,17 @@ class AntiEntropy(Service):
             raise refused
 
     def _send_repair(self, repair: Repair) -> Deferred[Any]:
-        response, request = self._send(*repair[:3]), repair.request
-        if isinstance(request, RegisterRequest) and request.service is not None and any(of_service(request.service)):
-            response.addErrback(self._register_without_customizations, request, repair.token)
-        return response
+        request, tokens = repair.request, (repair.token, *repair.other_tokens)
+        send = partial(self._send, repair.method, request)
+        response = try_tokens(send, tokens)
+        if not isinstance(request, RegisterRequest) or request.service is None or not any(of_service(request.service)):
+            return response
+
+        def send_without_customizations(first: Failure, token: str) -> Deferred[Any]:
+            denial = fail(first) if token == repair.token else send(token)
+            return denial.addErrback(self._register_without_customizations, request, token)
+
+        return response.addErrback(lambda first: try_tokens(partial(send_without_customizations, first), tokens))
 
     def _register_without_customizations(self, reason: Failure, request: RegisterRequest, token: str) -> Deferred[Any]:
         """

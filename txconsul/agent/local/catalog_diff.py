@@ -20,6 +20,7 @@ from txconsul.agent.local.local_state import (
     LocalState,
     with_servers_addresses,
 )
+from txconsul.agent.local.stored_tokens import default_tokens
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.codec import json
 from txconsul.door.long_reads import in_steps
@@ -186,6 +187,7 @@ class Repair(NamedTuple):
 
     @ivar done: called with the current time when the request has succeeded.
     @ivar removes_unknown: it removes a service or check that only the catalog has.
+    @ivar other_tokens: they are tried if C{token} is denied.
     """
 
     method: str
@@ -193,6 +195,7 @@ class Repair(NamedTuple):
     token: str
     done: Callable[[float], None]
     removes_unknown: bool = False
+    other_tokens: tuple[str, ...] = ()
 
 
 def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None = None) -> Iterator[list[Repair]]:
@@ -232,11 +235,17 @@ def registration_token(entry: LocalService | LocalCheck, tokens: AgentTokens) ->
     return entry.token or (tokens.registration if entry.configured else "") or tokens.default
 
 
-def _token_of_check(local: LocalState, check: LocalCheck, tokens: AgentTokens) -> str:
-    if not check.uses_owners_token:
-        return registration_token(check, tokens)
-    owner = local.services.get(check.check.service_id)
-    return tokens.agent if owner is None else registration_token(owner, tokens)
+def _tokens_of(entry: LocalService | LocalCheck | None, tokens: AgentTokens) -> tuple[str, ...]:
+    """Return the tokens to try for the registration of a service or a check, or with None for the node."""
+    if entry is None:
+        return (tokens.agent,)
+    if entry.stored_token:
+        return default_tokens(tokens.default, entry.stored_token)
+    return (registration_token(entry, tokens),)
+
+
+def _tokens_of_check(local: LocalState, check: LocalCheck, tokens: AgentTokens) -> tuple[str, ...]:
+    return _tokens_of(local.services.get(check.check.service_id) if check.uses_owners_token else check, tokens)
 
 
 def _current_entry(entries: LocalEntries[E], id: str) -> E | None:
@@ -300,27 +309,33 @@ def _check_repairs(
         if check.deleted and (other := _current_entry(local.checks, id)) is not None:
             del local.checks[id]  # the other one replaces it in the catalog
             other.in_sync = False
-            yield _register(local, node, None, [other], _token_of_check(local, other, tokens))
+            yield _register(local, node, None, [other], *_tokens_of_check(local, other, tokens))
         elif check.deleted:
             yield _remove_check(local, node, id, check, tokens.agent)
         elif not check.in_sync and not (owner is not None and owner.withdrawn):
-            yield _register(local, node, None, [check], _token_of_check(local, check, tokens))
+            yield _register(local, node, None, [check], *_tokens_of_check(local, check, tokens))
 
 
 def _register_service(
     local: LocalState, node: RegisterRequest, entry: LocalService, check_ids: list[str], tokens: AgentTokens
 ) -> Repair:
-    token = registration_token(entry, tokens)
+    own = _tokens_of(entry, tokens)
+
+    def shares_token(check: LocalCheck) -> bool:
+        # Different stored tokens must not separate them, or the service would look healthy until its check follows.
+        return _tokens_of_check(local, check, tokens) == own or (
+            not check.token and registration_token(check, tokens) in own
+        )
+
     checks = [
         check
         for check in _checks_of(local, entry.service.id, check_ids)
-        if not check.deleted
-        and (entry.withdrawn or (not check.in_sync and _token_of_check(local, check, tokens) == token))
+        if not check.deleted and (entry.withdrawn or (not check.in_sync and shares_token(check)))
     ]
     if entry.withdrawn:  # it must not look healthy for a moment
         for check in checks:
             check.registered = None
-    return _register(local, node, entry, checks, token)
+    return _register(local, node, entry, checks, *own)
 
 
 def _checks_of(local: LocalState, service_id: str, check_ids: list[str]) -> list[LocalCheck]:
@@ -330,7 +345,7 @@ def _checks_of(local: LocalState, service_id: str, check_ids: list[str]) -> list
 
 
 def _register(
-    local: LocalState, node: RegisterRequest, entry: LocalService | None, checks: list[LocalCheck], token: str
+    local: LocalState, node: RegisterRequest, entry: LocalService | None, checks: list[LocalCheck], *tokens: str
 ) -> Repair:
     service = None if entry is None else entry.service
     sent = [check.registered or check.check for check in checks]
@@ -348,7 +363,7 @@ def _register(
     request = msgspec.structs.replace(
         node, service=service, checks=tuple(sent) or None, skip_node_update=local.node_in_sync
     )
-    return Repair("Catalog.Register", request, token, done)
+    return Repair("Catalog.Register", request, tokens[0], done, other_tokens=tokens[1:])
 
 
 def _remove_service(
@@ -391,8 +406,8 @@ def denied_results(local: LocalState, denied: Repair, tokens: AgentTokens) -> li
             entry.awaits_result = True
             continue
         owner = local.services.get(entry.check.service_id)
-        owners_token = tokens.agent if owner is None else registration_token(owner, tokens)
-        if entry.check.status == CRITICAL and denied.token != owners_token:
+        untried = {*_tokens_of(owner, tokens)} - {denied.token, *denied.other_tokens}
+        if entry.check.status == CRITICAL and untried:
             entry.uses_owners_token, entry.in_sync = True, False
         elif owner is None or not owner.withdrawn:
             results.append(entry.check)

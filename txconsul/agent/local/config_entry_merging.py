@@ -16,6 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
+from txconsul.agent.local.stored_tokens import try_tokens
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.backoff import Backoff
 from txconsul.connect.service_config import resolve
@@ -49,12 +50,13 @@ class _Registration:
 
     @ivar service: the registered service; C{resolved}: the values from the entries, as far as they are known.
     @ivar query: the running query, until it is cancelled; None before the agent runs.
+    @ivar token: that of C{tokens} which the last query has used.
     """
 
-    def __init__(self, service: NodeService, token: str, datacenter: str, job: Job) -> None:
+    def __init__(self, service: NodeService, tokens: tuple[str, ...], datacenter: str, job: Job) -> None:
         self.service = service
         self.job = job
-        self.token = token
+        self.tokens, self.token = tokens, tokens[0]
         request = service_config_request(service.service, service.kind, service.proxy)
         self.request = replace(request, datacenter=datacenter)
         self.resolved = resolve(self.request, lambda kind, name: None)
@@ -121,10 +123,11 @@ class ServiceEntries(Service):
         for registration in [*self._registrations.values()]:
             self._cancel_query(registration)
 
-    def follow(self, service: NodeService, token: str) -> NodeService:
+    def follow(self, service: NodeService, *tokens: str) -> NodeService:
         """
         Start a blocking query for the configuration entries of a service.
 
+        @param tokens: one or more; the next one is tried if one is denied.
         @return: the merged service, as far as the entries are known.
         """
         before = self._registrations.get(service.id)
@@ -132,7 +135,7 @@ class ServiceEntries(Service):
         if not self._enabled or not is_merged(service.kind, service.proxy):
             return service
         job = Job("service_defaults", self._clock.seconds)
-        registration = self._registrations[service.id] = _Registration(service, token, self._datacenter, job)
+        registration = self._registrations[service.id] = _Registration(service, tokens, self._datacenter, job)
         if before is not None and before.request == registration.request:
             registration.resolved = before.resolved
         if self.running:
@@ -192,6 +195,13 @@ class ServiceEntries(Service):
         )
 
     async def _update(self, registration: _Registration, index: int) -> int:
+        """Wait for a change. The token that has worked last is tried first, so that its cached response stays."""
+        tokens = sorted(registration.tokens, key=lambda token: token != registration.token)
+        return int(await try_tokens(partial(self._update_with, registration, index), tokens))
+
+    async def _update_with(self, registration: _Registration, index: int, token: str) -> int:
+        if token != registration.token:
+            registration.token, index = token, 0
         if self._keep is not None and not index:
             await deferLater(self._clock, 0)  # a new service is registered by then
             self._keep(registration.service.id, registration.token, registration.request)

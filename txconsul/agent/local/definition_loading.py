@@ -174,6 +174,7 @@ class DefinitionLoader:
                 configured=False,
                 automatic_port=persisted.automatic_port,
                 has_new_tags=persisted.has_new_tags,
+                stored_token=persisted.default_token,
             )
         )
 
@@ -189,7 +190,15 @@ class DefinitionLoader:
             try:
                 if persisted.chk_type is not None:
                     self._running.validate(persisted.chk_type, configured=False)
-                self._table.put_check(RegisteredCheck(check, persisted.chk_type, persisted.token, configured=False))
+                self._table.put_check(
+                    RegisteredCheck(
+                        check,
+                        persisted.chk_type,
+                        persisted.token,
+                        configured=False,
+                        stored_token=persisted.default_token,
+                    )
+                )
                 return
             except TxconsulError as error:
                 self._log.warn("Cannot restore a check check={id}: {error}", id=id, error=error)

@@ -35,6 +35,7 @@ class LocalService(msgspec.Struct, eq=False):
     @ivar only_in_catalog: it is deleted because a comparison found it in the catalog, and not here.
     @ivar withdrawn: it was removed from the catalog, because it fails and its token may not report that.
     @ivar has_new_tags: its tags were registered, and win over the catalog's until it has them.
+    @ivar stored_token: the default token at its registration, if the HTTP API has registered it without a token.
     """
 
     service: NodeService
@@ -45,6 +46,7 @@ class LocalService(msgspec.Struct, eq=False):
     only_in_catalog: bool = False
     withdrawn: bool = False
     has_new_tags: bool = False
+    stored_token: str = ""
 
 
 class LocalCheck(msgspec.Struct, eq=False):
@@ -60,6 +62,7 @@ class LocalCheck(msgspec.Struct, eq=False):
     @ivar uses_owners_token: its own token could not report a failure. It is sent with that of its service, or with the
         agent's if it belongs to the node.
     @ivar inherited_output: the output that it has kept from an earlier definition.
+    @ivar stored_token: as for a service.
     """
 
     check: HealthCheck
@@ -75,6 +78,7 @@ class LocalCheck(msgspec.Struct, eq=False):
     awaits_result: bool = False
     uses_owners_token: bool = False
     inherited_output: str = ""
+    stored_token: str = ""
 
 
 def with_servers_addresses(service: NodeService, known: NodeService) -> NodeService:
@@ -217,11 +221,19 @@ class LocalState:
     # ---- changing ----
 
     def add_service(
-        self, service: NodeService, token: str = "", configured: bool = False, *, has_new_tags: bool = False
+        self,
+        service: NodeService,
+        token: str = "",
+        configured: bool = False,
+        *,
+        has_new_tags: bool = False,
+        stored_token: str = "",
     ) -> None:
         """Add or replace a service. An identical one is not sent to the catalog again."""
         before = self.services.get(service.id)
-        entry = self.services[service.id] = LocalService(service, token, configured, has_new_tags=has_new_tags)
+        entry = self.services[service.id] = LocalService(
+            service, token, configured, has_new_tags=has_new_tags, stored_token=stored_token
+        )
         if before is not None and not before.deleted and before.token == token:
             # Programs such as Nomad repeat registrations, without the addresses from the servers.
             same = with_servers_addresses(service, before.service)
@@ -248,12 +260,12 @@ class LocalState:
             self._notify(id)
             self.on_service_removed(entry.service)
 
-    def add_check(self, check: HealthCheck, token: str = "", configured: bool = False) -> None:
+    def add_check(self, check: HealthCheck, token: str = "", configured: bool = False, stored_token: str = "") -> None:
         """Add or replace a check. An identical one is not sent to the catalog again."""
         if self.discard_output and check.output:
             check = msgspec.structs.replace(check, output="")
         before = self.checks.get(check.check_id)
-        entry = self.checks[check.check_id] = LocalCheck(check, token, configured)
+        entry = self.checks[check.check_id] = LocalCheck(check, token, configured, stored_token=stored_token)
         if before is not None and not before.deleted and before.token == token and before.check == check:
             entry.in_sync, entry.deferred_until = before.in_sync, before.deferred_until
             entry.has_result, entry.awaits_result = before.has_result, before.awaits_result

@@ -45,6 +45,7 @@ class PersistedService(Record, frozen=True):
 
     @ivar automatic_port: whether the agent has chosen its port. Consul and earlier releases do not say so.
     @ivar has_new_tags: the catalog has not got its tags yet, so it may not override them.
+    @ivar default_token: the agent's default token at the registration, if that had no token.
     """
 
     token: str = ""
@@ -53,6 +54,7 @@ class PersistedService(Record, frozen=True):
     locally_registered_as_sidecar: bool = False
     automatic_port: Annotated[bool, OMIT_JSON] = False
     has_new_tags: Annotated[bool, OMIT_JSON] = False
+    default_token: Annotated[str, OMIT_JSON] = ""
 
 
 class SidecarPort(Record, frozen=True):
@@ -69,6 +71,7 @@ class PersistedCheck(Record, frozen=True):
     chk_type: CheckType | None = None
     token: str = ""
     source: str = "remote"
+    default_token: Annotated[str, OMIT_JSON] = ""
 
 
 class CheckState(Record, frozen=True):

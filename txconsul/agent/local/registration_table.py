@@ -18,6 +18,7 @@ from txconsul.agent.local.persistence import CheckState, DefinitionFiles, Persis
 from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, validate_runnable
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local.sidecar_ports import SidecarPorts
+from txconsul.agent.local.stored_tokens import default_tokens
 from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar
 from txconsul.configuration.definitions.sidecar import LISTENING_CHECK, ids_of, with_sidecars
 from txconsul.endpoints.mesh.service_validation import dns_name_warning, port_problem
@@ -42,6 +43,7 @@ class RegisteredService(msgspec.Struct, eq=False):
     configured: bool
     automatic_port: bool = False
     has_new_tags: bool = False
+    stored_token: str = ""
 
 
 class RegisteredCheck(msgspec.Struct, eq=False):
@@ -51,6 +53,7 @@ class RegisteredCheck(msgspec.Struct, eq=False):
     definition: CheckType | None
     token: str
     configured: bool
+    stored_token: str = ""
 
 
 class Versions(NamedTuple):
@@ -163,7 +166,8 @@ class RegistrationTable:
         service = msgspec.structs.replace(service, tagged_addresses=addresses, weights=weights)
         shown = self._local.services.get(service.id) if service.enable_tag_override and not configured else None
         has_new_tags = shown is not None and (shown.has_new_tags or (shown.service.tags or ()) != (service.tags or ()))
-        self.store_service(RegisteredService(service, token, configured, automatic_port, has_new_tags))
+        stored_token = self.token_to_store(token, configured)
+        self.store_service(RegisteredService(service, token, configured, automatic_port, has_new_tags, stored_token))
         ids = ids_of(service.id, checks)
         # Of two checks with the same ID, the last one counts.
         for id, check_type in dict(zip(ids, checks, strict=True)).items():
@@ -178,7 +182,7 @@ class RegistrationTable:
                 service_id=service.id,
                 type=kind_of(check_type),
             )
-            self._register_check(RegisteredCheck(check, check_type, token, configured))
+            self._register_check(RegisteredCheck(check, check_type, token, configured, stored_token))
         if replace_checks:
             wanted_ids = {*ids, maintenance_id(service.id)}
             for check in list(self._local.checks_of(service.id)):
@@ -203,6 +207,7 @@ class RegistrationTable:
                 locally_registered_as_sidecar=registered.service.locally_registered_as_sidecar,
                 automatic_port=registered.automatic_port,
                 has_new_tags=registered.has_new_tags,
+                default_token=registered.stored_token,
             )
         )
 
@@ -226,27 +231,39 @@ class RegistrationTable:
             self.replaced.services.setdefault(id, before)
         self.services[id] = registered
         self.ports.put(registered.service, registered.automatic_port, registered.configured)
-        self._apply_merged_service(self._entries.follow(registered.service, self._token_of(registered)))
+        self._apply_merged_service(self._entries.follow(registered.service, *self._service_tokens(registered)))
 
-    def _token_of(self, registered: RegisteredService) -> str:
+    def token_to_store(self, token: str, configured: bool) -> str:
+        """Return the default token if the HTTP API registers something without a token, and otherwise nothing."""
+        return "" if token or configured else self.default_token
+
+    def _tokens_of(self, registered: RegisteredService | RegisteredCheck) -> tuple[str, ...]:
+        """Return the tokens that the agent tries when it reads for a service or an alias check."""
+        return (registered.token,) if registered.token else default_tokens(self.default_token, registered.stored_token)
+
+    def _service_tokens(self, registered: RegisteredService) -> tuple[str, ...]:
         """
-        Return the token with which the agent reads for a service of the mesh. If the HTTP API has registered it without
-        one, that is the default token. Other services need none, since anti-entropy chooses its token for each request.
+        Return the tokens with which the agent reads for a service. Only services of the mesh from the HTTP API get the
+        default tokens. Others need none, since anti-entropy chooses its tokens for each request.
         """
         is_in_mesh = registered.service.kind or registered.service.connect.native
-        return registered.token or (self.default_token if is_in_mesh and not registered.configured else "")
+        return self._tokens_of(registered) if is_in_mesh and not registered.configured else (registered.token,)
 
     def apply_default_token(self) -> Steps[None]:
         """Restart the queries of services and alias checks that use the default token."""
         for id in [*self.services]:
             service, entry = self.services.get(id), self._local.services.get(id)
-            if service is not None and entry is not None and entry.token != (token := self._token_of(service)):
-                self._on_entries_changed(self._entries.follow(service.service, token))
+            if (
+                service is not None
+                and entry is not None
+                and (entry.token,) != (tokens := self._service_tokens(service))
+            ):
+                self._on_entries_changed(self._entries.follow(service.service, *tokens))
             yield
         for id in [*self.checks]:
             check = self.checks.get(id)
             if check is not None and not check.token and check.definition is not None and check.definition.alias_node:
-                self._running.start(check.check, check.definition, "")
+                self._running.start(check.check, check.definition, self._tokens_of(check))
             yield
 
     def _on_entries_changed(self, service: NodeService) -> None:
@@ -260,7 +277,11 @@ class RegistrationTable:
             return
         before = self._local.service(service.id)
         self._local.add_service(
-            service, self._token_of(registered), registered.configured, has_new_tags=registered.has_new_tags
+            service,
+            self._service_tokens(registered)[0],
+            registered.configured,
+            has_new_tags=registered.has_new_tags,
+            stored_token=registered.stored_token,
         )
         if (
             before is not None
@@ -322,7 +343,8 @@ class RegistrationTable:
             service_id=definition.service_id,
             type=type,
         )
-        self._register_check(RegisteredCheck(check, check_type, token, configured))
+        stored_token = self.token_to_store(token, configured)
+        self._register_check(RegisteredCheck(check, check_type, token, configured, stored_token))
 
     def _register_check(self, registered: RegisteredCheck) -> None:
         """
@@ -353,7 +375,11 @@ class RegistrationTable:
         if not registered.configured:
             # Without the present result, a repeated registration has the same content, and needs no sync.
             check = msgspec.structs.replace(check, status=registered.check.status, output="")
-            self._files.store_check(PersistedCheck(check=check, chk_type=definition, token=registered.token))
+            self._files.store_check(
+                PersistedCheck(
+                    check=check, chk_type=definition, token=registered.token, default_token=registered.stored_token
+                )
+            )
         elif before is not None and not before.configured:
             self._files.forget_check(id)
 
@@ -383,17 +409,17 @@ class RegistrationTable:
                 check = msgspec.structs.replace(check, name=_default_check_name(owner))
         if definition is None:
             self._running.stop(id)
-            self._local.add_check(check, registered.token, registered.configured)
+            self._local.add_check(check, registered.token, registered.configured, registered.stored_token)
             return check
         routed, port = self.exposed_checks.route(check, definition)
         check = msgspec.structs.replace(check, exposed_port=port)
         ttl, left = definition.ttl / SECOND, None
         if ttl > 0 and self.is_restoring:
             check, left = self._previous_status(check, ttl)
-        self._local.add_check(check, registered.token, registered.configured)
-        if not self._running.runs(check, routed, registered.token):
+        self._local.add_check(check, registered.token, registered.configured, registered.stored_token)
+        if not self._running.runs(check, routed, tokens := self._tokens_of(registered)):
             self._local.check_started(id)
-            self._running.start(check, routed, registered.token, left)
+            self._running.start(check, routed, tokens, left)
             if not self.is_restoring:
                 self._running.run_early(id)
             if ttl > 0 and not self.is_restoring and check.status != CRITICAL:

@@ -265,9 +265,9 @@ class Registrations(PeriodicService):
             return self._changes.make(lambda: self._table.remove_check(id))
         registered = self._table.checks.get(id)
         if registered is None or registered.definition is not None:
-            registered = RegisteredCheck(
-                maintenance_check(self.node, service_id, reason), None, token, configured=False
-            )
+            check = maintenance_check(self.node, service_id, reason)
+            stored_token = self._table.token_to_store(token, configured=False)
+            registered = RegisteredCheck(check, None, token, configured=False, stored_token=stored_token)
         return self._changes.make(lambda: self._table.store_check(registered))
 
     # ---- critical services ----

@@ -27,6 +27,7 @@ from txconsul.agent.checks.programs import Program
 from txconsul.agent.checks.ttl import TTLCheck
 from txconsul.agent.local.first_runs import FirstRuns
 from txconsul.agent.local.local_state import LocalState
+from txconsul.agent.local.stored_tokens import TokenTrier
 from txconsul.children import CannotStartProgram
 from txconsul.errors import InvalidRequest
 from txconsul.following import ServersBack
@@ -52,12 +53,14 @@ class _Running(Protocol):
     def stop(self) -> None: ...
 
 
-def _behaviour(check: HealthCheck, definition: CheckType, token: str) -> tuple[str, CheckType, str]:
-    """Return all that decides how a check runs. Only an alias of another node uses the token."""
+def _behaviour(
+    check: HealthCheck, definition: CheckType, tokens: tuple[str, ...]
+) -> tuple[str, CheckType, tuple[str, ...]]:
+    """Return all that decides how a check runs. Only an alias of another node uses the tokens."""
     relevant = msgspec.structs.replace(
         definition, check_id="", name="", notes="", status="", deregister_critical_service_after=0
     )
-    return check.service_id, relevant, token if definition.alias_node else ""
+    return check.service_id, relevant, tokens if definition.alias_node else ()
 
 
 def _reason(output: str) -> str:
@@ -128,27 +131,30 @@ class RunningChecks:
         self._limits = limits
         self._running: dict[str, _Running] = {}
         self._sizes: dict[str, int] = {}
-        self._behaviours: dict[str, tuple[str, CheckType, str]] = {}
+        self._behaviours: dict[str, tuple[str, CheckType, tuple[str, ...]]] = {}
         self._first_runs = FirstRuns(local, self._clock)
 
     def validate(self, definition: CheckType, configured: bool) -> None:
         """@raise TxconsulError: this kind of check is not allowed or not possible here."""
         validate_check(definition, self._environment, self._limits, configured)
 
-    def runs(self, check: HealthCheck, definition: CheckType, token: str) -> bool:
+    def runs(self, check: HealthCheck, definition: CheckType, tokens: tuple[str, ...]) -> bool:
         """Return whether the check runs already, and L{start} would only reset its timer and its counts."""
-        return self._behaviours.get(check.check_id) == _behaviour(check, definition, token)
+        return self._behaviours.get(check.check_id) == _behaviour(check, definition, tokens)
 
-    def start(self, check: HealthCheck, definition: CheckType, token: str, ttl_left: float | None = None) -> None:
+    def start(
+        self, check: HealthCheck, definition: CheckType, tokens: tuple[str, ...], ttl_left: float | None = None
+    ) -> None:
         """
         Start a check, and stop an earlier one with the same id. A pending early run keeps its time.
 
+        @param tokens: those that an alias of another node tries, in this order.
         @param ttl_left: the remaining seconds of a TTL check.
         """
         id = check.check_id
         early = before.seconds_to_early_run() if isinstance(before := self._running.get(id), CheckRunner) else None
         self.stop(id)
-        self._behaviours[id] = _behaviour(check, definition, token)
+        self._behaviours[id] = _behaviour(check, definition, tokens)
         limit = self._limits.output_size_max
         self._sizes[id] = min(limit, definition.output_max_size) if definition.output_max_size > 0 else limit
 
@@ -166,7 +172,7 @@ class RunningChecks:
             ttl.start(ttl_left)
             return
         running = (
-            self._make_alias(definition, token, notify)
+            self._make_alias(definition, tokens, notify)
             if kind == "alias"
             else self._make_runner(definition, notify, id)
         )
@@ -230,11 +236,13 @@ class RunningChecks:
             return True
         return target in self._local.services
 
-    def _make_alias(self, definition: CheckType, token: str, notify: Callable[[str, str], None]) -> _Running:
+    def _make_alias(
+        self, definition: CheckType, tokens: tuple[str, ...], notify: Callable[[str, str], None]
+    ) -> _Running:
         service = definition.alias_service
         if definition.alias_node:
-            node = definition.alias_node
-            return NodeAlias(self._door, self._clock, self._datacenter, node, service, token, notify, self._servers)
+            door, node = TokenTrier(self._door, tokens), definition.alias_node
+            return NodeAlias(door, self._clock, self._datacenter, node, service, tokens[0], notify, self._servers)
         return LocalAlias(self._local, service, self._alias_target, notify)
 
     def _alias_target(self, id: str) -> str | None:
