@@ -16,7 +16,6 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.local.stored_tokens import try_tokens
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.backoff import Backoff
 from txconsul.connect.service_config import resolve
@@ -28,6 +27,7 @@ from txconsul.endpoints.mesh.central_config import (
     resolve_service_config,
     service_config_request,
 )
+from txconsul.errors import PermissionDenied, drop_frames
 from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -197,7 +197,12 @@ class ServiceEntries(Service):
     async def _update(self, registration: _Registration, index: int) -> int:
         """Wait for a change. The token that has worked last is tried first, so that its cached response stays."""
         tokens = sorted(registration.tokens, key=lambda token: token != registration.token)
-        return int(await try_tokens(partial(self._update_with, registration, index), tokens))
+        for token in tokens[:-1]:
+            try:
+                return await self._update_with(registration, index, token)
+            except PermissionDenied as error:
+                drop_frames(error)
+        return await self._update_with(registration, index, tokens[-1])
 
     async def _update_with(self, registration: _Registration, index: int, token: str) -> int:
         if token != registration.token:
