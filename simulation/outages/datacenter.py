@@ -11,7 +11,9 @@ from twisted.internet.error import ConnectError
 from simulation.agents import TOKEN
 from simulation.agents_tls import present_offset, tls_configuration
 from simulation.invariants import InvariantViolated
+from simulation.outages.authority import SimulatedCAService
 from simulation.outages.envoy import GRPC_PORT
+from txconsul.connect import signing
 from txconsul.errors import TxconsulError
 from txconsul.net.http.http1 import Response
 from txconsul.testing.cache_disk import CacheDisk
@@ -72,7 +74,8 @@ class OutageDatacenter:
         )
         self.token_ttl, self.max_age = (float(str(self._choices[name])) for name in ("token_ttl", "max_age"))
         self.extends_tokens = not self.has_acls or self._choices["down_policy"] != "deny"
-        self.cluster = MemoryCluster(servers or int(str(self._choices["servers"])), 1, seed=seed)
+        servers = servers or int(str(self._choices["servers"]))
+        self.cluster = MemoryCluster(servers, 1, seed=seed, plugins=[SimulatedCAService()])
         self.clock = self.cluster.clock
         (self.client,) = self.cluster.clients
         self.disk = self.client.cache_disk = CacheDisk(rng.choice((0.002, 0.02, 0.1)))
@@ -185,11 +188,31 @@ class OutageDatacenter:
 
     def set_signing(self, *, works: bool) -> None:
         """Let the certificate authority sign, or use up its rate limit for a quarter of an hour."""
-        settings = self.request("GET", "/v1/connect/ca/configuration").json()["Config"]
-        settings["CSRMaxPerSecond"] = 50 if works else 0.001
-        self.request("PUT", "/v1/connect/ca/configuration", {"Provider": "consul", "Config": settings})
+        self._configure_authority(CSRMaxPerSecond=50 if works else 0.001)
         self._added += 1
         self.request("GET", f"/v1/agent/connect/ca/leaf/last{self._added}")
+
+    def change_root(self, *, is_external: bool) -> None:
+        """Give the certificate authority a new root: of the built-in provider, or with an intermediate certificate."""
+        self._trace("the authority gets a new root")
+        self._added += 1
+        if is_external:
+            self._configure_authority(SimulatedCAService.name, Root=f"r{self._added}", Intermediate=f"i{self._added}")
+        else:
+            self._configure_authority("consul", PrivateKey=signing.new_key("ec", 256, self._rng.randbytes)[1])
+
+    def change_intermediate(self) -> None:
+        """Give the external certificate authority a new intermediate certificate."""
+        self._trace("the authority gets a new intermediate certificate")
+        self._added += 1
+        self._configure_authority(Intermediate=f"i{self._added}")
+
+    def _configure_authority(self, provider: str = "", **settings: object) -> None:
+        """Change some settings of the certificate authority. With a provider, replace all of them."""
+        if not provider:
+            present = self.request("GET", "/v1/connect/ca/configuration").json()
+            provider, settings = present["Provider"], present["Config"] | settings
+        self.request("PUT", "/v1/connect/ca/configuration", {"Provider": provider, "Config": settings})
 
     # ---- the data ----
 

@@ -29,6 +29,7 @@ from simulation.outages.datacenter import (
     choose,
 )
 from simulation.outages.machine import SimulatedMachine
+from txconsul.agent.mesh.leaf_certificates import IN_USE_SECONDS
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: The weights of what happens before an outage, of the disk's state meanwhile, of outages, and of restarts.
@@ -36,6 +37,11 @@ CHANGES = {"deny": 4.0, "revoke": 3.0, "churn": 1.5, "deregister": 1.0, "idle": 
 DISKS = {"good": 4.0, "full": 1.5, "hanging": 1.5}
 OUTAGES = {"down": 4.0, "silent": 3.0, "leaderless": 4.0, "replaced": 1.5, "cannot_sign": 1.5}
 RESTARTS = {"power_failure": 3.0, "kill": 1.0, "stop": 1.0}
+#: The weights of what the certificate authority replaces before an outage, and the most seconds between the two.
+KEY_CHANGES = {"nothing": 3.0, "root": 1.0, "intermediate": 1.0}
+KEY_CHANGE_SECONDS = (0.0, 0.05, 0.5, 5.0, 35.0)
+#: Certificates are replaced so long after a new key.
+RENEWED_SECONDS = 31.0
 #: The outages that have their own restarts and their own end.
 WHOLE_ROUNDS = ("replaced", "cannot_sign")
 #: The share of outages that begin, with a power failure, as soon as the agent shows a denial.
@@ -82,6 +88,7 @@ class OutagesWorld:
     def __init__(self, seed: int, servers: int | None = None) -> None:
         """@param servers: the number of servers, or None to let the seed choose."""
         self._rng = Random(f"outages {seed}")
+        self._keys_rng = Random(f"keys of outages {seed}")
         self.seed = seed
         self.transcript = Transcript()
         self.histories_checked = 0
@@ -92,6 +99,7 @@ class OutagesWorld:
         self._violation: InvariantViolated | None = None
         self._until = float("inf")
         self._returned_at = -float("inf")
+        self._has_new_key = False
         self._log: list[str] = []
         #: Whether the disk must have all that the servers have.
         self._is_stored = False
@@ -135,6 +143,8 @@ class OutagesWorld:
         """Check that the doctor has no finding. This comes last, so that it changes nothing for the other rules."""
         self._remove_revoked_service()
         self._replace_dns_token()
+        if any("Cannot renew a certificate: service=mailer" in line for line in self._log):
+            self._advance(IN_USE_SECONDS)  # the certificate of a removed service counts as used for so long
         DoctorRules(self._dc.cluster, TOKEN).check_findings_end()
 
     def _replace_dns_token(self) -> None:
@@ -185,11 +195,14 @@ class OutagesWorld:
         outage = "down" if outage == "leaderless" and self.size == 1 else outage
         if outage in WHOLE_ROUNDS or rng.random() >= SUDDEN_SHARE:
             self._change()
+            if outage == "cannot_sign":
+                self._change_key()
             if outage in WHOLE_ROUNDS:
                 getattr(self, f"_{outage}")()
                 return
             if dc.max_age < HOUR and rng.random() < OUTLASTING_SHARE:
                 self._outlast_maximum_age()
+            self._change_key()
             self._begin_outage(outage)
             self._advance(rng.choice((0.0, 0.0, 2.0, 15.0)))
             self._end_agent(choose(rng, RESTARTS))
@@ -260,6 +273,19 @@ class OutagesWorld:
         self._is_stored = True
         files.check_contents(dc, self._require)
 
+    def _change_key(self) -> None:
+        """Perhaps replace the root or the intermediate certificate, and stop at any moment of the renewals."""
+        dc, rng = self._dc, self._keys_rng
+        change = choose(rng, KEY_CHANGES)
+        if change == "nothing":
+            return
+        self._has_new_key = True
+        dc.change_root(is_external=change == "intermediate")
+        if change == "intermediate":
+            self._advance(RENEWED_SECONDS * rng.choice((1.0, 1.0, rng.random())))
+            dc.change_intermediate()
+        self._advance(rng.choice(KEY_CHANGE_SECONDS) * rng.random())
+
     def _deny_promptly(self) -> None:
         dc = self._dc
         self._advance(1.0)
@@ -295,6 +321,8 @@ class OutagesWorld:
         files.check_churn_writes(self._dc, since, self._require)
 
     def _idle(self) -> None:
+        if self._has_new_key:
+            self._advance(SIGNING_SECONDS)  # for the renewals that the outage has delayed
         since, seconds = self.clock.now, 700.0 if self._rng.random() < 0.05 else 35.0
         self._trace(f"nothing changes for {seconds} s")
         self._advance(seconds)
@@ -369,6 +397,7 @@ class OutagesWorld:
         """Begin an outage, and cut the machine's power, at the moment at which the agent shows a denial."""
         dc, machine = self._dc, self.machine
         self._advance(self._rng.choice((0.0, WRITTEN_SECONDS, WRITTEN_SECONDS)))
+        self._change_key()
         self._break_disk()
         self._is_stored = False
         shown: Deferred[None] = Deferred()

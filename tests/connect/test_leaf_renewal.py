@@ -82,6 +82,21 @@ class LeafTests(SynchronousTestCase):
         self.leaf.signed("b", 11, 111, 11)
         self.assertTrue(self.leaf.good(11))
 
+    def sign_during_change(self, signer: str) -> float:
+        """Report the key C{b} during a request at 100. Return when the new certificate is renewed."""
+        self.leaf.want(100)
+        self.leaf.root("b", 100)
+        self.leaf.signed(signer, 100, 1100, 100)
+        return self.leaf.next_deadline() or 0
+
+    def test_oldKeyDuringChange(self) -> None:
+        """A certificate that the old key has signed during a change is renewed within half a minute."""
+        self.assertTrue(100 <= self.sign_during_change("a") <= 130)
+
+    def test_newKeyDuringChange(self) -> None:
+        """A certificate that the new key has signed during a change is renewed at the usual time."""
+        self.assertGreaterEqual(self.sign_during_change("b"), 700)
+
     def test_failures(self) -> None:
         """
         Failures are retried with pauses that grow to a minute or two; after a rate limit, the pause is half a minute.

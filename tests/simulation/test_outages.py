@@ -12,7 +12,8 @@ from simulation.outages import datacenter, world
 from simulation.seeds import simulate
 from tests import long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
-from txconsul.agent.mesh import blocking_watch
+from txconsul.agent.mesh import blocking_watch, leaf_certificates
+from txconsul.agent.mesh.trusted_keys import TrustedKeys
 from txconsul.agent.stored import files, items, lazy_writes, write_queue
 from txconsul.agent.stored.files import CacheDirectory
 from txconsul.agent.stored.item_records import ClusterMarks
@@ -40,9 +41,9 @@ NO_FAULTS = dict.fromkeys(("SUDDEN_SHARE", "DAMAGE_SHARE", "STEP_SHARE", "LASTIN
 
 
 @contextlib.contextmanager
-def only(change="deny", disk="good", outage="down", settings=(), **constants):
+def only(change="deny", disk="good", outage="down", key="nothing", settings=(), **constants):
     """Let all worlds have only these faults. @param constants: of L{world}."""
-    weights = {"CHANGES": {change: 1}, "DISKS": {disk: 1}, "OUTAGES": {outage: 1}}
+    weights = {"CHANGES": {change: 1}, "DISKS": {disk: 1}, "OUTAGES": {outage: 1}, "KEY_CHANGES": {key: 1}}
     with (
         patch.multiple(world, **{**NO_FAULTS, **weights, **constants}),
         patch.dict(datacenter.CHOICES, {name: {value: 1} for name, value in {**PLAIN, **dict(settings)}.items()}),
@@ -73,6 +74,16 @@ class OutagesTests(SynchronousTestCase):
     def test_afterMaximumAge(self) -> None:
         """An agent that has deleted its files in a long outage stores its certificates again for the next one."""
         with only(settings={"max_age": 40.0, "auto_encrypt": True}, OUTLASTING_SHARE=1):
+            self.assertHolds([1])
+
+    def test_newRoot(self) -> None:
+        """The servers go down before the certificates of an old root are renewed."""
+        with only(key="root", KEY_CHANGE_SECONDS=[2.0]):
+            self.assertHolds([1])
+
+    def test_newIntermediate(self) -> None:
+        """The servers become silent before the certificates of an old intermediate certificate are renewed."""
+        with only(outage="silent", key="intermediate", KEY_CHANGE_SECONDS=[2.0]):
             self.assertHolds([1])
 
     @long_search
@@ -136,6 +147,12 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("stored_data_is_used")
         self.assertFinds("agents_start", settings={"auto_encrypt": True})
         self.assertFinds("proxies_need_no_signing", outage="cannot_sign", RESTARTS={"stop": 1})
+
+    @planted_error
+    def test_onlyActiveRoot(self) -> None:
+        """An agent that deletes the certificates of a replaced root."""
+        self.patch(leaf_certificates, "TrustedKeys", lambda roots: TrustedKeys(root for root in roots if root.active))
+        self.assertFinds("stored_data_is_used", key="root")
 
     @planted_error
     def test_lostServers(self) -> None:

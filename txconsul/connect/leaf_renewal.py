@@ -25,6 +25,8 @@ SPREAD_SECONDS = 30.0
 RETRY = Backoff(1.0, 60.0, jitter=0.5)
 #: After an outage, this many agents per second may ask for certificates; the CA signs 50 by default.
 AGENTS_PER_SECOND = 25
+#: Without a valid certificate, a request waits only for this share of that spread: one second for each 100 agents.
+URGENT_SHARE = AGENTS_PER_SECOND / 100
 
 
 def outage_spread(agents: int) -> float:
@@ -50,6 +52,8 @@ class Leaf:
         self._starts = self._ends = 0.0
         self._due: float | None = None
         self._asking = False
+        #: Whether the CA's key was reported since the last certificate, so that the next one may be of the key before.
+        self._has_new_root = False
         self._failures = 0
         self._output: list[RequestLeaf] = []
 
@@ -68,13 +72,18 @@ class Leaf:
 
     def root(self, signer: str, now: float) -> None:
         """Record the CA's signing key. For a new one, renew after a random delay: all agents learn it at once."""
-        self._active = signer
+        self._active, self._has_new_root = signer, True
         if self._signer and signer != self._signer and not self._asking:
             soon = now + self._rng.random() * SPREAD_SECONDS
             self._due = soon if self._due is None else min(self._due, soon)
 
     def signed(self, signer: str, starts: float, ends: float, now: float) -> None:
-        """A new certificate, signed with this key, is valid from C{starts} to C{ends}."""
+        """
+        Record a new certificate, which is signed with this key and valid from C{starts} to C{ends}.
+
+        If the key is not the active one, the certificate is renewed early, but only once for each call of L{root}.
+        After that, it is the agent's roots that are outdated.
+        """
         self._asking = False
         self._signer = signer
         self._starts, self._ends = starts, ends
@@ -85,6 +94,8 @@ class Leaf:
         earliest = max(starts + (ends - starts) * EARLIEST_SHARE, soonest)
         self._due = earliest + self._rng.random() * max(latest - earliest, 0.0)
         self._renew_if_early(now, RETRY.longest)
+        self.root(self._active if self._has_new_root else signer, now)
+        self._has_new_root = False
 
     def _renew_if_early(self, now: float, pause: float) -> None:
         """Replace the certificate after a pause if it is not valid by then, since a clock was wrong."""

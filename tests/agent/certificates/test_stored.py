@@ -276,13 +276,54 @@ class LeafTests(_WithService):
         self.assertEqual(self.leaf().status, 500)
 
     def test_newRoot(self):
-        """A root change deletes it, even if nothing has asked for it since the start."""
+        """It outlasts a root change, and a restarted agent returns it without waiting for silent servers."""
+        self.change_root_while_unused()
+        self.reboot_alone(silent=True)
+        self.cluster.advance(3)
+        self.assertTrue(self.sees_service())
+        started = self.cluster.clock.now
+        self.assertEqual(self.leaf().json()["CertPEM"], self.first)
+        self.assertLess(self.cluster.clock.now - started, 0.5)
+
+    def change_root_while_unused(self):
         self.start()
         self.reboot()
         self.cluster.advance(3)
         self.server.ask("PUT", "/v1/connect/ca/configuration", NEW_ROOT, ROOT)
         self.cluster.advance(1)
+
+    def test_renewedEarly(self):
+        """If it is first used after a root change, it is renewed, also on the disk."""
+        self.change_root_while_unused()
+        self.leaf()
+        self.cluster.advance(1)
+        self.reboot_alone()
+        self.assertNotEqual(self.leaf().json()["CertPEM"], self.first)
+
+    def test_droppedRoot(self):
+        """It is deleted with its root, even if nothing has asked for it since the start."""
+        self.change_root_while_unused()
+        with patch("txconsul.leader.mesh.ca.CertificateAuthority._leaf_seconds", return_value=0):
+            self.server.kill()
+            self.server.start()
+            self.cluster.advance(20)
+        self.assertEqual(len(self.server.ask("GET", "/v1/connect/ca/roots").json()["Roots"]), 1)
         self.assertEqual(self.stored("leaf"), [])
+
+    def test_beforeItsRoot(self):
+        """A certificate that arrives before its root replaces the stored one when the root arrives."""
+        self.start()
+        leaves, change = self.client.agent.leaves, {**NEW_ROOT, "ForceWithoutCrossSigning": True}
+        leaves._watching.cancel()
+        self.server.ask("PUT", "/v1/connect/ca/configuration", change, ROOT)
+        self.client.wall_offset += 3400
+        self.leaf()
+        self.cluster.advance(1)
+        leaves._watching = None
+        leaves._follow_roots()
+        self.cluster.advance(1)
+        self.reboot_alone()
+        self.assertNotEqual(self.leaf().json()["CertPEM"], self.first)
 
     def test_otherCluster(self):
         """Even the first request after the restart gets a certificate of the new cluster."""

@@ -21,7 +21,7 @@ from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, 
 from txconsul.connect.leaf_signing_requests import read_leaf_subject
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh.ca import SigningTooOften
-from txconsul.errors import NoKnownServers, PermissionDenied, Unavailable
+from txconsul.errors import InvalidRequest, NoKnownServers, PermissionDenied, Unavailable
 from txconsul.language.go.time import pack_time
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
@@ -49,12 +49,13 @@ class Authority:
         self.index = 0
         self.change(1)
 
-    def change(self, seed: int) -> None:
+    def change(self, seed: int, *, keeps_old: bool = False) -> None:
         """Sign with another root."""
+        old = [replace(root, active=False) for root in self.roots.roots] if keeps_old else []
         self.key, self.certificate = authority(seed)
         self.index += 100
         record = root_record(self.certificate.public_bytes(signing.Encoding.PEM).decode(), "consul", CLUSTER)
-        self.roots = IndexedCARoots(active_root_id=record.id, roots=(record,), trust_domain=TRUST)
+        self.roots: IndexedCARoots = IndexedCARoots(active_root_id=record.id, roots=(*old, record), trust_domain=TRUST)
         news, self._news = self._news, []
         for one in news:
             one.callback(ReadResponse(self.index, self.roots))
@@ -325,9 +326,71 @@ class LeavesTests(SynchronousTestCase):
         self.clock.advance(0)
         self.failureResultOf(late, SigningTooOften)
 
+    def test_outdatedRoots(self) -> None:
+        """If the CA's key is newer than the agent's roots, a certificate is requested only once more."""
+        self.get("db")
+        self.authority.key, self.authority.certificate = authority(2)
+        for _ in range(10):
+            self.get(token="t")
+            self.clock.pump([30, 0])
+        self.assertEqual(self.authority.signed.count("t"), 2)
+
+    def ask_silent_servers(self, *, keeps_old: bool) -> Any:
+        """Change the root, and return a query that has waited two seconds for servers that do not respond."""
+        self.authority.change(2, keeps_old=keeps_old)
+        self.patch(self.authority, "call", lambda *arguments: Deferred())
+        asked = self.leaves.of_service("web", "", 0, 0.0)
+        self.clock.pump([0, 1.5])
+        self.assertNoResult(asked)
+        self.clock.advance(0.5)
+        return asked
+
+    def test_silentAfterNewRoot(self) -> None:
+        """If no new certificate comes in two seconds, a query gets that of the old root."""
+        old = self.get().value
+        self.assertIs(self.successResultOf(self.ask_silent_servers(keeps_old=True)).value, old)
+
+    def test_silentAfterDroppedRoot(self) -> None:
+        """If the old root is not trusted any more, the query goes on waiting."""
+        self.get()
+        self.assertNoResult(self.ask_silent_servers(keeps_old=False))
+
+    def fail_in_large_cluster(self, error: Exception) -> None:
+        """Let the request of another service fail, with the longest pause for 5,000 agents."""
+        self.patch(SigningContext, "spread", lambda context: 199.0)
+        self.authority.refused = error
+        asked = self.leaves.of_service("other", "", 0, 0.0)
+        self.clock.advance(0)
+        self.failureResultOf(asked, type(error))
+        self.authority.refused = None
+
+    def test_renewalPaused(self) -> None:
+        """A renewal waits for the whole pause, even if a first certificate is issued meanwhile."""
+        old = self.get().value
+        self.authority.change(2, keeps_old=True)
+        self.fail_in_large_cluster(NoKnownServers())
+        self.clock.advance(198)
+        self.get("db")
+        self.assertIs(self.get().value, old)
+        self.clock.advance(1)
+        self.assertIsNot(self.get().value, old)
+
+    def test_expiredDuringPause(self) -> None:
+        """An expired certificate waits only as long as a first one."""
+        old = self.get().value
+        self.fail_in_large_cluster(NoKnownServers())
+        self.set_clocks(4)
+        self.clock.advance(50)
+        self.assertIsNot(self.get().value, old)
+
+    def test_refusedNames(self) -> None:
+        """A server's error for the first certificate of one service does not delay another service."""
+        self.fail_in_large_cluster(InvalidRequest("invalid DNS name"))
+        self.assertTrue(self.get().value.cert_pem)
+
     def test_spread(self) -> None:
-        """Users that ask every five seconds reach the servers of a large cluster at very different times."""
-        self.leaves._signing_context = self.leaves._signing_context._replace(agents=lambda: 2525)
+        """With 5,000 agents, users that ask every five seconds get a first certificate at any time within a minute."""
+        self.leaves._signing_context = self.leaves._signing_context._replace(agents=lambda: 5000)
         delays = []
         for name in "abcdefgh":
             self.authority.refused, seconds = NoKnownServers(), 0
@@ -336,8 +399,8 @@ class LeavesTests(SynchronousTestCase):
                 self.clock.pump([0, 5])
                 self.authority.refused, seconds = None, seconds + 5
             delays.append(seconds)
-        self.assertLessEqual(max(delays), 110)
-        self.assertGreater(max(delays) - min(delays), 50)
+        self.assertLessEqual(max(delays), 60)
+        self.assertGreater(max(delays) - min(delays), 25)
 
     def test_lowerIndex(self) -> None:
         """After a restore, queries with the index of the old certificate get the new one."""

@@ -29,10 +29,11 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.mesh.leaf_requests import SigningContext, Subject, key_and_request
 from txconsul.agent.mesh.stored_leaves import StoredLeaves
+from txconsul.agent.mesh.trusted_keys import TrustedKeys
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, uris_of
-from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
+from txconsul.connect.leaf_renewal import URGENT_SHARE, Leaf, RequestLeaf
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.driver import Driver
@@ -70,6 +71,8 @@ ROOTS_SECONDS = 600
 CLOCK_CHECK_SECONDS, CLOCK_SET_SECONDS = 30.0, 1.0
 #: Seconds after the start for which stored certificates wait for the roots, which may be those of another cluster.
 FIRST_ROOTS_SECONDS = 0.5
+#: After a change of the CA's key, a query waits so many seconds for a new certificate before it gets the old one.
+REPLACEMENT_SECONDS = 2.0
 _MISS = CacheStatus(False, 0.0)
 
 
@@ -163,10 +166,12 @@ class LeafCertificates(Service):
         self._job = job or Job("leaf_certificates", signing_context.clock.seconds)
         #: The certificates in use whose last renewal failed.
         self._failing: set[_CachedLeaf] = set()
-        #: After the servers were unavailable: until when no request is sent, and the error for those meanwhile.
+        #: After the servers were unavailable: until when no renewal is sent, and the error for those meanwhile.
         self._paused_until, self._outage = 0.0, ""
+        #: The end of the shorter pause for subjects without a usable certificate.
+        self._urgent_paused_until = 0.0
         self._stored = stored
-        self._signer = ""
+        self._signer, self._trusted = "", TrustedKeys(())
         self._first_roots_until = 0.0
         if stored is not None:
             stored.listen(self._save_all)
@@ -200,7 +205,7 @@ class LeafCertificates(Service):
         return not leaf.idle or self._clock.seconds() - leaf.used_at < IN_USE_SECONDS
 
     def startService(self) -> None:
-        """Follow the roots from the start if certificates are stored, so that those of an old root are deleted."""
+        """Follow the roots from the start if certificates are stored, so that those of a dropped root are deleted."""
         super().startService()
         if self._stored is not None:
             self._stored.when_loaded().addCallback(self._on_loaded, self._stored)
@@ -280,6 +285,10 @@ class LeafCertificates(Service):
             leaf.driver.schedule_drain()
             if leaf.issued is not None and leaf.life.good(now):
                 return self._response(leaf)
+            if self._is_usable(leaf):
+                if leaf.is_loaded:
+                    return self._response(leaf)
+                seconds = min(seconds or self._wait, REPLACEMENT_SECONDS)
         done: Deferred[ReadResponse[IssuedCert]] = Deferred(partial(self._remove_waiter, leaf))
         timer = self._clock.callLater(seconds or self._wait, self._on_timeout, leaf, done)
         leaf.waiting[done] = (min_index, timer)
@@ -353,8 +362,10 @@ class LeafCertificates(Service):
             if not self._clock_check.running:
                 self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
             self._follow_roots()
+            if self._signer:
+                leaf.life.root(self._signer, self._clock.seconds())
             if self._stored is not None and (
-                issued := self._stored.use(subject, self._signer, self._signing_context.now())
+                issued := self._stored.use(subject, self._trusted, self._signing_context.now())
             ):
                 self._use(leaf, issued)
                 leaf.is_loaded = leaf.was_stored = True
@@ -363,6 +374,11 @@ class LeafCertificates(Service):
                 if idle:
                     self._drop(next((one for one in idle if self._cached[one].issued is None), idle[0]))
         return leaf
+
+    def _is_usable(self, leaf: _CachedLeaf) -> bool:
+        """Return whether there is a valid certificate whose root is trusted, even if another key is the active one."""
+        is_trusted = leaf.issued is not None and self._trusted.covers(leaf.signer, leaf.issued.cert_pem)
+        return is_trusted and leaf.life.valid(self._clock.seconds())
 
     def _drop(self, subject: Subject) -> None:
         leaf = self._cached.pop(subject)
@@ -381,14 +397,18 @@ class LeafCertificates(Service):
         request.addErrback(self._signing_failed, subject, leaf)
 
     async def _sign(self, subject: Subject, leaf: _CachedLeaf) -> IssuedCert:
-        if self._clock.seconds() < self._paused_until:
+        started, is_renewal = self._clock.seconds(), self._is_usable(leaf)
+        if started < (self._paused_until if is_renewal else self._urgent_paused_until):
             raise Unavailable(self._outage)
         try:
             return await self._send_request(subject, leaf)
         except TxconsulError as error:
-            now = self._clock.seconds()
-            if not isinstance(error, RequestRefused | ca.SigningTooOften) and now >= self._paused_until:
-                self._paused_until, self._outage = now + self._signing_context.spread(), str(error)
+            if not isinstance(error, RequestRefused | ca.SigningTooOften):
+                now, pause, self._outage = self._clock.seconds(), self._signing_context.spread(), str(error)
+                if now >= self._paused_until:
+                    self._paused_until = now + pause
+                if started >= self._urgent_paused_until:  # from its start: it may fail long after the servers' return
+                    self._urgent_paused_until = started + pause * URGENT_SHARE
             raise
 
     async def _send_request(self, subject: Subject, leaf: _CachedLeaf) -> IssuedCert:
@@ -488,7 +508,7 @@ class LeafCertificates(Service):
     def _save(self, subject: Subject, leaf: _CachedLeaf, is_new: bool = False) -> None:
         if self._stored is None or leaf.issued is None or leaf.is_refused:
             return
-        if self._signer in ("", leaf.signer) and leaf.life.valid(self._clock.seconds()):
+        if self._is_usable(leaf):
             leaf.was_stored |= self._stored.save(
                 subject, leaf.issued, leaf.signer, is_new=is_new, was_stored=leaf.was_stored
             )
@@ -530,8 +550,9 @@ class LeafCertificates(Service):
         roots = replace(response.value, index=response.index)
         changed, self._roots = roots.roots != self._roots.roots, roots
         self._signer = next((root.signing_key_id for root in roots.roots if root.active), "")
+        self._trusted = TrustedKeys(roots.roots)
         if self._stored is not None:
-            self._stored.delete_unusable(self._signer, self._signing_context.now())
+            self._stored.delete_unusable(self._trusted, self._signing_context.now())
         if changed:
             for leaf in self._cached.values():
                 if leaf.is_loaded and leaf.issued is not None and not _is_of(leaf.issued, roots.trust_domain):

@@ -8,6 +8,7 @@ import msgspec
 from twisted.internet.defer import Deferred, DeferredList
 
 from txconsul.agent.mesh.leaf_requests import Subject
+from txconsul.agent.mesh.trusted_keys import TrustedKeys
 from txconsul.agent.stored.files import decode_value
 from txconsul.agent.stored.item_records import StoredItem
 from txconsul.agent.stored.items import StoredItems, secret_hash
@@ -27,8 +28,9 @@ class _StoredLeaf(msgspec.Struct, frozen=True):
     issued: IssuedCert
     signer: str
 
-    def is_usable(self, signer: str, now: float) -> bool:
-        return signer in ("", self.signer) and now < unpack_time(self.issued.valid_before) / SECOND
+    def is_usable(self, trusted: TrustedKeys, now: float) -> bool:
+        issued = self.issued
+        return now < unpack_time(issued.valid_before) / SECOND and trusted.covers(self.signer, issued.cert_pem)
 
 
 class StoredLeaves:
@@ -74,15 +76,14 @@ class StoredLeaves:
         """Whether the last contact with a server was longer ago than the maximum age."""
         return self._stored.limits.is_expired()
 
-    def use(self, subject: Subject, signer: str, now: float) -> IssuedCert | None:
+    def use(self, subject: Subject, trusted: TrustedKeys, now: float) -> IssuedCert | None:
         """
-        Return a stored certificate, if it is valid, and report that the agent runs on it.
+        Return a stored certificate, if it is valid and its root is trusted, and report that the agent runs on it.
 
-        @param signer: the CA's active key; empty if it is not known.
         @param now: seconds since 1970.
         """
         item = self._stored.get(_KIND, _key_of(subject))
-        if item is None or (leaf := self._decode(item)) is None or not leaf.is_usable(signer, now):
+        if item is None or (leaf := self._decode(item)) is None or not leaf.is_usable(trusted, now):
             return None
         self._unconfirmed.add(_KIND, item.key)
         for id in item.owners:
@@ -93,7 +94,7 @@ class StoredLeaves:
         """
         Store a certificate with the permissions of its token, if a local service needs it.
 
-        @param is_new: a server has just signed it. Otherwise it may have got an owner.
+        @param is_new: a server has just signed it. Otherwise it may have got an owner, or its root has become known.
         @param was_stored: if it is not any more, it was too old, or its token was deleted. That is not undone.
         @return: whether it is stored.
         """
@@ -108,8 +109,8 @@ class StoredLeaves:
         owners |= before  # a gateway may not have connected since the restart
         if not is_new:
             self._stored.set_owners(_KIND, key, owners)
-        if owners and (is_new or item is None):
-            data = msgspec.msgpack.encode(_StoredLeaf(issued, signer))
+        data = msgspec.msgpack.encode(_StoredLeaf(issued, signer))
+        if owners and (item is None or item.data != data):
             self._stored.put(_KIND, key, data, owners, from_server=is_new)
         if item is None or is_new or owners != before:
             for id in owners:
@@ -145,10 +146,10 @@ class StoredLeaves:
                 else:
                     self._stored.delete(_KIND, key)
 
-    def delete_unusable(self, signer: str, now: float) -> None:
-        """Delete the certificates that have expired, or that the CA's active key has not signed."""
+    def delete_unusable(self, trusted: TrustedKeys, now: float) -> None:
+        """Delete the certificates that have expired, or whose root is no longer trusted."""
         for item in self._stored.items(_KIND):
-            if (leaf := self._decode(item)) is not None and not leaf.is_usable(signer, now):
+            if (leaf := self._decode(item)) is not None and not leaf.is_usable(trusted, now):
                 self._stored.delete(_KIND, item.key)
 
     def _decode(self, item: StoredItem) -> _StoredLeaf | None:
