@@ -17,6 +17,7 @@ from txconsul.xds.envoy_protobuf import (
     encode_message,
     split_fields,
 )
+from txconsul.xds.errors import BadSetting
 
 #: The number of the field C{resources} of C{DeltaDiscoveryResponse}.
 _RESOURCES_FIELD = 2
@@ -46,9 +47,16 @@ class Resource(NamedTuple):
 Resources = Mapping[str, Mapping[str, Resource]]
 
 
+def require_resource_name(name: str) -> None:
+    """Raise L{BadSetting} for C{*}. With that name, Envoy would subscribe to all resources of the type."""
+    if name == "*":
+        raise BadSetting("* cannot be the name of a resource")
+
+
 def encode_resource(type_url: str, message: Message, *, authorizes: bool = False) -> Resource:
     """Encode a resource. Raises as L{encode} does."""
     name = message["name"] if "name" in message else message["cluster_name"]
+    require_resource_name(name)
     content = encode(NAMES[type_url], message)
     resource = wrap_resource(type_url, name, content, (*_needs(type_url, message),), authorizes=authorizes)
     members = ((message.get("cluster_type") or {}).get("typed_config") or {}).get("clusters")

@@ -98,6 +98,14 @@ class ResultTests(SynchronousTestCase):
             cluster.add(other, node="n2")
             self.assertEqual(cluster.names(), [owner])
 
+    def test_wildcard_is_no_upstream(self) -> None:
+        """Neither a terminating gateway for all services nor a service of that name makes C{*} an upstream."""
+        cluster = Cluster("allow")
+        cluster.add("db")
+        cluster.put("terminating-gateway", "out", Services=[{"Name": "*"}])
+        cluster.add("*", node="n2")
+        self.assertEqual(cluster.names(), ["db"])
+
     def test_default_intention_policy(self) -> None:
         """The server's setting counts before the default of ACLs; the caller has no say."""
         for acls, policy, expected in ("allow", "deny", []), ("deny", "allow", ["db"]), ("deny", "", []):

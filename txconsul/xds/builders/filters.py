@@ -16,6 +16,7 @@ from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.builders.path_normalization import dot_segment_filters, mesh_normalization
 from txconsul.xds.envoy_protobuf import Message, duration, typed
 from txconsul.xds.output import Output
+from txconsul.xds.resource import require_resource_name
 
 #: A cluster that never exists.
 _NOWHERE = "nowhere"
@@ -83,6 +84,7 @@ def http_connection_manager(
         **(overrides or {}),
     }
     if isinstance(routes, str):
+        require_resource_name(routes)
         fields["rds"] = {"config_source": config_source(options.fetch_timeout), "route_config_name": routes}
     else:
         fields["route_config"] = routes
