@@ -258,7 +258,7 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual(found(there[LISTENER], "max_request_headers_kb"), [96, 96])
         self.assertEqual(found(there, "initial_fetch_timeout"), ["1.500000000s"] * 2)
         self.assertTrue(there[ROUTE]["db"]["validate_clusters"])
-        self.assertEqual(configuration(inputs)[1:], ([], [], [], {}, []))
+        self.assertEqual(configuration(inputs)[1:], ([], [], [], {}, [], []))
 
     def test_spellings(self) -> None:
         """The case of settings does not matter, and numbers may be texts."""

@@ -15,7 +15,8 @@ invalid one is alone. That one is sent again with the next configuration, or whe
 Listeners that apply intentions must never be out of date. Their changes, and the routes that these need, do not wait
 for clusters. If Envoy rejects one, it would keep the earlier version, so the listener is removed.
 
-A rejected listener with access logs is first sent without them, since their file or format may be the cause.
+A rejected listener with access logs is first sent without them, since their file or format may be the cause. JWT
+providers and headers that Envoy rejects are replaced: see L{txconsul.xds.rejected_values}.
 
 Source: Envoy's "xDS REST and gRPC protocol", incremental xDS.
 """
@@ -31,6 +32,7 @@ from txconsul.errors import BadRequest
 from txconsul.xds.access_logs import without_access_logs
 from txconsul.xds.admin_address import METADATA_KEY
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message
+from txconsul.xds.rejected_values import ValueSearch, has_replaceable_values
 from txconsul.xds.resource import Resource, Resources
 
 #: The most names to which one Envoy may subscribe. It subscribes to names that it has received, a few for each
@@ -108,7 +110,7 @@ class _Kind:
     @ivar names: its subscriptions; C{*} stands for all.
     @ivar known: the versions that it has, by name.
     @ivar pending: the nonce of the unanswered response, or empty.
-    @ivar sent: the names in the latest response, removed ones first.
+    @ivar sent: the names in the latest response, removed ones first; C{sent_resources}: its resources.
     @ivar retries: the names of rejected responses, in groups to send one after the other, starting with the last.
     @ivar refused: the resources that Envoy rejected, which are not sent again until the configuration changes.
     @ivar unaccepted: the resources that were refused, until Envoy accepts or drops them. They stay during a retry.
@@ -121,6 +123,7 @@ class _Kind:
         self.known = known
         self.pending = ""
         self.sent: list[str] = []
+        self.sent_resources: list[Resource] = []
         self.retries: list[list[str]] = []
         self.refused: set[str] = set()
         self.unaccepted: set[str] = set()
@@ -175,6 +178,11 @@ class Deltas:
         self._warming: list[str] = []
         #: Listeners without access logs, by the versions that Envoy has rejected.
         self._replacements: dict[str, Resource] = {}
+        #: By type and name: the searches for rejected values, and the last accepted resources with such values.
+        self._searches: dict[tuple[str, str], ValueSearch] = {}
+        self._accepted: dict[tuple[str, str], bytes] = {}
+        #: The listeners with intentions that were removed after a rejection.
+        self._closed: set[str] = set()
 
     def change(self, resources: Resources) -> bool:
         """
@@ -195,8 +203,15 @@ class Deltas:
             endpoints = self._there.get(ENDPOINT, {})
             kept = {name: endpoints[name] for name in self._warming if name in endpoints}
             resources = {**resources, ENDPOINT: {**kept, **resources.get(ENDPOINT, {})}}
-        changed = {url for url in _ORDER if resources.get(url) != self._there.get(url)}
-        self._there = dict(resources)
+        before, self._there = self._there, dict(resources)
+        self._closed.intersection_update(resources.get(LISTENER, ()))
+        self._accepted = {key: data for key, data in self._accepted.items() if key[1] in resources.get(key[0], ())}
+        searches, self._searches = self._searches, {}
+        for (url, name), search in searches.items():
+            if (original := resources.get(url, {}).get(name)) is not None and original.data:
+                search.change(original)
+                self._continue(search)
+        changed = {url for url in _ORDER if self._there.get(url) != before.get(url)}
         for url, kind in self._kinds.items():
             kind.is_current &= url not in changed
             kind.retry_refused()
@@ -235,9 +250,9 @@ class Deltas:
         if kind.pending and request.response_nonce == kind.pending:
             kind.pending = ""
             if is_refusal:
-                self._on_rejection(url, kind)
+                self._on_rejection(url, kind, request.error_detail.message)
             else:
-                kind.unaccepted.difference_update(kind.sent)
+                self._on_acceptance(url, kind)
                 if url == CLUSTER and ROUTE in self._kinds:
                     self._kinds[ROUTE].retry_refused()  # with validate_clusters, they may have lacked these clusters
         if url == SECRET:
@@ -253,11 +268,30 @@ class Deltas:
 
     def has_rejected(self) -> bool:
         """Return whether Envoy has rejected a resource, and has not accepted it since."""
-        return any(kind.unaccepted for kind in self._kinds.values())
+        return bool(self._closed) or any(kind.unaccepted for kind in self._kinds.values())
 
-    def _on_rejection(self, url: str, kind: _Kind) -> None:
+    def rejected_values(self) -> list[str]:
+        """Return a sentence for each value that is replaced because Envoy rejects it."""
+        return [problem for search in self._searches.values() for problem in search.problems()]
+
+    def _on_acceptance(self, url: str, kind: _Kind) -> None:
+        """Note that Envoy has accepted the latest response."""
+        kind.unaccepted.difference_update(kind.sent)
+        for resource in kind.sent_resources if url in (LISTENER, ROUTE) else ():
+            name = resource.name
+            if url == LISTENER:
+                self._closed.discard(name)
+            if has_replaceable_values(resource):
+                self._accepted[url, name] = resource.data
+            if (url, name) in self._searches and self._there[url][name].version == resource.version:
+                search = self._searches.pop((url, name))
+                search.accepted()
+                self._continue(search)
+
+    def _on_rejection(self, url: str, kind: _Kind, reason: str) -> None:
         """Envoy rejected the latest response."""
         versions = {name: kind.known.get(name) for name in kind.sent}
+        versions |= {resource.name: resource.version for resource in kind.sent_resources}
         kind.known |= dict.fromkeys(kind.sent, _UNKNOWN)
         kind.is_current = False
         if len(kind.sent) > 1:
@@ -268,13 +302,41 @@ class Deltas:
             present = self._there.get(url, {}).get(name)
             if present is not None and version not in (None, present.version):
                 continue  # it has changed meanwhile
-            if present is not None and url == LISTENER and self._replace_listener(present):
-                kind.retries.append([name])
-            elif present is not None and present.authorizes:
+            if present is not None and self._replace(present, reason):
+                continue
+            if present is not None and present.authorizes:
+                self._closed.add(name)
                 self._there[url] = {other: kept for other, kept in self._there[url].items() if other != name}
             else:
                 kind.refused.add(name)
                 kind.unaccepted.add(name)
+
+    def _replace(self, rejected: Resource, reason: str) -> bool:
+        """Use a resource without what may have caused its rejection. Return False if nothing is left to try."""
+        url, name = key = rejected.type_url, rejected.name
+        if key not in self._searches and not has_replaceable_values(rejected):
+            return url == LISTENER and self._replace_listener(rejected)
+        search, earlier = self._searches.pop(key, None) or ValueSearch(rejected), self._accepted.get(key, b"")
+        if not search.rejected(reason, earlier, guesses=False):
+            if url == LISTENER and self._replace_listener(search.original):
+                search.change(self._there[url][name])
+            elif not search.rejected(reason, earlier, guesses=True):
+                self._there[url] = {**self._there[url], name: search.original}
+                return False
+        self._continue(search)
+        return True
+
+    def _continue(self, search: ValueSearch) -> None:
+        """Use the present resource of a search, and keep the search if it is still needed."""
+        resource = search.resource()
+        url, name = resource.type_url, resource.name
+        self._there[url] = {**self._there[url], name: resource}
+        kind = self._kinds[url]
+        kind.is_current = False
+        if search.is_running() and name in kind.known:
+            kind.known[name] = _UNKNOWN
+        if search.is_needed():
+            self._searches[url, name] = search
 
     def _replace_listener(self, rejected: Resource) -> bool:
         """Use a listener without its access logs, until it changes. Return False if it has none."""
@@ -284,6 +346,7 @@ class Deltas:
             return False
         self._replacements[rejected.version] = replacement
         self._there[LISTENER] = {**self._there[LISTENER], rejected.name: replacement}
+        self._kinds[LISTENER].retries.append([rejected.name])
         return True
 
     def next(self) -> bytes | None:
@@ -354,7 +417,7 @@ class Deltas:
         kind.known |= {resource.name: resource.version for resource in changed}
         if url == SECRET:
             self.earlier_secrets = self.earlier_secrets.difference(names)
-        kind.sent = names
+        kind.sent, kind.sent_resources = names, changed
         kind.is_answered = True
         needs = [name for resource in changed for name in resource.needs]
         if url == CLUSTER:

@@ -30,6 +30,7 @@ SharedParts = WeakValueDictionary[tuple[_Key, int], "Output"]
 #: How many parts with one key and different arguments are shared.
 _VARIANTS_MAX = 4
 _CLOSED, _MISSING, _PROBLEM, _UNREACHABLE = "closed", "missing", "problem", "unreachable"
+_DENIED = "denied"
 _INVALID = "invalid value: "
 
 
@@ -42,6 +43,7 @@ class ProxyResources(NamedTuple):
     @ivar problems: invalid values, with what is left out because of them.
     @ivar faults: the exceptions that are not a user's mistake, by what was being built.
     @ivar unreachable: the upstreams that need a part of the mesh which does not exist.
+    @ivar denied: the services that deny requests because a JWT provider cannot be used.
     """
 
     resources: Resources
@@ -50,6 +52,7 @@ class ProxyResources(NamedTuple):
     problems: list[str]
     faults: dict[str, Exception]
     unreachable: list[str]
+    denied: list[str]
 
 
 class Output:
@@ -115,6 +118,10 @@ class Output:
         """Note that no route reaches an upstream."""
         self._notes.append((_UNREACHABLE, text))
 
+    def denied(self, text: str) -> None:
+        """Note that a service denies requests that its intentions would allow. The text quotes no setting."""
+        self._notes.append((_DENIED, text))
+
     def reason(self, subject: str, error: Exception, prefix: str = "") -> str:
         """
         Return why something could not be built. Anything but L{BadSetting} is also logged as a fault.
@@ -165,11 +172,17 @@ class Output:
         resources: dict[str, dict[str, Resource]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)}
         for resource in self._resources:
             resources[resource.type_url][resource.name] = resource
-        notes: dict[str, list[str]] = {_CLOSED: [], _MISSING: [], _PROBLEM: [], _UNREACHABLE: []}
+        notes: dict[str, list[str]] = {_CLOSED: [], _MISSING: [], _PROBLEM: [], _UNREACHABLE: [], _DENIED: []}
         for kind, text in dict.fromkeys(self._notes):
             notes[kind].append(text)
         return ProxyResources(
-            resources, notes[_CLOSED], notes[_MISSING], notes[_PROBLEM], self._faults, notes[_UNREACHABLE]
+            resources,
+            notes[_CLOSED],
+            notes[_MISSING],
+            notes[_PROBLEM],
+            self._faults,
+            notes[_UNREACHABLE],
+            notes[_DENIED],
         )
 
     # ---- reuse ----

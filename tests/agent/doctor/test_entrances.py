@@ -14,6 +14,7 @@ from tests.agent.doctor.faults import UNKNOWN
 from tests.agent.doctor.traffic import DNS_PORT, look_up
 from tests.dns.asking import question
 from tests.xds.envoy import Envoy
+from tests.xds.reading import pieces
 from txconsul.agent.local import check_settings
 from txconsul.children import CannotStartProgram
 from txconsul.dns.message import SERVFAIL, read_rcode
@@ -355,6 +356,36 @@ class EntranceTests(MeshTestCase):
         self.deny("source")
         self.cluster.advance(6)
         self.assertEqual(self.findings(self.client), [])
+
+    def require_jwt(self, keys):
+        """Connect an Envoy that cannot read C{/absent}, and require a token of a provider with these local keys."""
+        self.start()
+        self.sidecar()
+        hear = Envoy.hear
+
+        def reject(envoy, response):
+            if b"/absent" in response:
+                envoy.say(LISTENER, response_nonce=pieces(response)[3], error_detail={"message": "no /absent"})
+            else:
+                hear(envoy, response)
+
+        self.patch(Envoy, "hear", reject)
+        intentions = {"JWT": {"Providers": [{"Name": "login"}]}, "Sources": [{"Name": "shop", "Action": "allow"}]}
+        self.ask("PUT", "config", {"Kind": "service-defaults", "Name": "web", "Protocol": "http"})
+        self.ask("PUT", "config", {"Kind": "jwt-provider", "Name": "login", "JSONWebKeySet": {"Local": keys}})
+        self.ask("PUT", "config", {"Kind": "service-intentions", "Name": "web", **intentions})
+        self.connect()
+        self.cluster.advance(6)
+
+    def test_rejectedKeys(self):
+        """The finding names a provider that Envoy cannot load."""
+        self.require_jwt({"Filename": "/absent"})
+        self.assertFound(self.client, "web-sidecar-proxy: Envoy cannot load the jwt-provider login")
+
+    def test_invalidKeys(self):
+        """The finding names a provider that the agent leaves out."""
+        self.require_jwt({"JWKS": "e30="})
+        self.assertFound(self.client, "web-sidecar-proxy: the jwt-provider login cannot be used")
 
     def test_signing(self):
         """Requests of users fail, although the probe gets its certificate."""

@@ -45,6 +45,8 @@ RESUME_SECONDS = 2 * RETRY.first
 AUTHORIZE_SECONDS = 5.0
 #: The most failed queries that one update names in the log. A gateway may have thousands.
 LOGGED_QUERIES_MAX = 20
+#: The longest text about a proxy's services that the doctor gets. The log names all of them.
+_REPORTED_CHARACTERS_MAX = 1000
 
 #: The level, the problem, and its details.
 _LogLine = tuple[LogLevel, str, str]
@@ -105,6 +107,7 @@ class XDSStream:
         self._entrance.requests += 1
         #: The cause and the error, if the last update has left the proxy unable to serve.
         self._failure: tuple[str, str] | None = None
+        self._denied: list[str] = []
         self._registered = context.registered
         #: Whether this stream runs the queries in the place of L{RegisteredProxies}.
         self._has_taken_over = False
@@ -123,6 +126,7 @@ class XDSStream:
         self._logged: set[_LogLine] = set()
         self._logged_faults: set[tuple[str, str]] = set()
         self._logged_failures: set[str] = set()
+        self._logged_values: set[str] = set()
         self._waiting: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
         self._loading: IDelayedCall | None = None
@@ -208,7 +212,7 @@ class XDSStream:
             return False
         is_changed = self._configured(config)
         self._log_problems(config)
-        self._failure = _failure_in(config)
+        self._failure, self._denied = _failure_in(config), config.denied
         self.update_entrance()
         return is_changed
 
@@ -297,9 +301,18 @@ class XDSStream:
     # ---- the doctor and the log ----
 
     def update_entrance(self) -> None:
-        """Note whether the proxy has a configuration that works."""
+        """Note whether the proxy has a configuration that works, and log the values that Envoy newly rejects."""
+        values = dict.fromkeys(self._envoy.rejected_values())
+        for value in sorted(values.keys() - self._logged_values):
+            self._log.error(
+                "Envoy's configuration has an invalid value proxy={id}: {detail}", id=self._id, detail=value
+            )
+        self._logged_values = {*values}
         rejected = (FAULT, "Envoy has rejected a part of its configuration") if self._envoy.has_rejected() else None
-        if self._is_stopped or (failure := self._failure or rejected) is None:
+        failure = self._failure or rejected
+        if named := [*self._denied, *values]:
+            failure = FAULT, "; ".join([failure[1], *named] if failure else named)[:_REPORTED_CHARACTERS_MAX]
+        if self._is_stopped or failure is None:
             self._entrance.forget(self)
         else:
             self._entrance.keeps_failing(self, failure[0], f"proxy {self._id}: {failure[1]}")
@@ -323,6 +336,7 @@ class XDSStream:
         lines += [(LogLevel.error, "Envoy's configuration has an invalid value", detail) for detail in config.problems]
         lines += [(LogLevel.warn, "Envoy's configuration is incomplete", detail) for detail in config.missing]
         lines += [(LogLevel.warn, "Envoy has no route", detail) for detail in config.unreachable]
+        lines += [(LogLevel.error, "Envoy denies requests", detail) for detail in config.denied]
         self._log_once(lines)
         faults = {(subject, repr(error)): error for subject, error in config.faults.items()}
         for (subject, text), error in faults.items():

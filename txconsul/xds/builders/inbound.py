@@ -41,6 +41,7 @@ class Inbound(Record, frozen=True):
     @ivar jwt_providers: those that the intentions name.
     @ivar idle_timeout: of TCP connections, in ns; 0 for no limit, None for Envoy's default.
     @ivar max_request_headers_kb: 0 for the proxy's own setting.
+    @ivar service: what the proxy's messages call the service.
     """
 
     protocol: str
@@ -53,6 +54,7 @@ class Inbound(Record, frozen=True):
     jwt_providers: JWTProviders = {}
     idle_timeout: int | None = None
     max_request_headers_kb: int = 0
+    service: str = "its service"
 
 
 def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
@@ -79,6 +81,8 @@ def inbound_filter_chain(
             pair = f"{intention.source_name} => {intention.destination_name}"
             out.problem(f"the intention {pair} denies everything: {problem}")
     providers = add_jwt_providers(out, inbound.jwt_providers) if is_http else {}
+    for name in sorted(inbound.jwt_providers.keys() - providers.keys()) if is_http else ():
+        out.denied(f"the jwt-provider {name} cannot be used, so no token of it is accepted for {inbound.service}")
     rules = rbac_rules(
         inbound.intentions,
         options.trust_domain,

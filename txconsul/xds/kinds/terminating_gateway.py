@@ -115,6 +115,7 @@ def _add_service(
         out.missing(f"the RateLimits of {service.name} have no effect at a terminating gateway")
     peers = trusted_peers(roots.trust_domain, linked.peers)
     inbound = Inbound(
+        service=service.name,
         protocol=linked.protocol,
         intentions=linked.intentions,
         jwt_providers=linked.jwt_providers,
