@@ -255,7 +255,7 @@ class PeerStream:
                 "Cannot send a resource to peer={name} resource={id}: {error}",
                 id=resource.id,
                 name=name,
-                error=str(error),
+                error=error,
             )
             self.refusals.not_sent(resource)
             return None
