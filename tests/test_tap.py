@@ -7,8 +7,10 @@ import re
 from pathlib import Path
 
 from twisted.application.service import IServiceMaker
+from twisted.application.twist._options import TwistOptions
 from twisted.plugin import getPlugins
 from twisted.python.usage import UsageError
+from twisted.scripts.twistd import ServerOptions
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.listeners.http import ui_url
@@ -72,6 +74,18 @@ class OptionsTests(SynchronousTestCase):
         ):
             options = self.options("--server", *arguments)
             self.assertEqual((ui_url(options.configuration), ui_url(options.reread())), (url, url), arguments)
+
+    def test_misplacedOption(self) -> None:
+        """The error for an option of twist or twistd says that it goes before the plugin's name."""
+        for parent, argument, option in (
+            (TwistOptions, "--reactor=poll", "--reactor"),
+            (TwistOptions, "--log-format", "--log-format"),
+            (ServerOptions, "-n", "--nodaemon"),
+        ):
+            options = Options()
+            options.parent = parent()
+            error = self.assertRaises(UsageError, options.parseOptions, ["--server", argument])
+            self.assertEqual(str(error), f"{option} is an option of Twisted: put it before 'txconsul'")
 
     def test_refused(self) -> None:
         """What cannot be used ends twist with a message that names flag or key, an unknown flag as a usage error."""

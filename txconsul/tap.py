@@ -39,7 +39,7 @@ from txconsul.agent.logs.twist import TwistLogs
 from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.errors import TxconsulError
-from txconsul.language.go.flags import FlagError, HelpRequested, defaults_text
+from txconsul.language.go.flags import FlagError, HelpRequested, UnknownFlag, defaults_text
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.interfaces import global_reactor
 from txconsul.process import handle_signals, limit_exit, monotonic
@@ -95,6 +95,8 @@ class Options(dict[str, object]):
             raise SystemExit(0) from None
         except FlagError as error:
             self._refused = True
+            if isinstance(error, UnknownFlag) and (option := getattr(self.parent, "synonyms", {}).get(error.name)):
+                raise UsageError(f"--{option} is an option of Twisted: put it before 'txconsul'") from None
             raise UsageError(str(error)) from None
         except TxconsulError as error:
             raise SystemExit(f"txconsul: {error}") from None

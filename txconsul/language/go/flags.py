@@ -33,6 +33,14 @@ class FlagError(TxconsulError):
         super().__init__(mask_secrets(text))
 
 
+class UnknownFlag(FlagError):
+    """No flag has this C{name}."""
+
+    def __init__(self, name: str, hint: str) -> None:
+        super().__init__(f"flag provided but not defined: -{name}{hint}")
+        self.name = name
+
+
 class HelpRequested(TxconsulError):
     """The arguments have C{-h} or C{-help}, and the table has no flag of that name."""
 
@@ -203,7 +211,7 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
             if name in ("h", "help"):
                 raise HelpRequested
             similar = nearest(name, [flag.name for flag in known.values() if not flag.hidden])
-            raise FlagError(f"flag provided but not defined: -{name}{did_you_mean(similar and f'-{similar}')}")
+            raise UnknownFlag(name, did_you_mean(similar and f"-{similar}"))
         if not equals:
             if definition.kind.boolean:
                 text = "true"
