@@ -510,6 +510,15 @@ class ReverseTests(SynchronousTestCase):
             message = asking.ask(name, "PTR")
             self.assertEqual((message.rcode, len(message.authority)), (NXDOMAIN, 1))
 
+    def test_domainInArpa(self) -> None:
+        """A domain in C{arpa} is served beside the reverse lookups."""
+        for key, domain in (("domain", "consul.home.arpa"), ("alternative", "home.arpa"), ("domain", "arpa")):
+            asking = Asking(**{key: domain})
+            asking.service("n1", "10.0.0.1", "web")
+            for name in (f"web.service.{domain}", f"n1.node.{domain.upper()}"):
+                self.assertEqual(asking.answers(name), [f"{name}. 0 A 10.0.0.1"])
+            self.assertIn("PTR n1.node.dc1.", asking.answers("1.0.0.10.IN-ADDR.arpa", "PTR")[0])
+
 
 class EDNSTests(SynchronousTestCase):
     """EDNS is answered with EDNS."""

@@ -7,6 +7,7 @@ from random import Random
 from typing import Any
 
 from twisted.internet.defer import maybeDeferred
+from twisted.internet.interfaces import IHalfCloseableProtocol
 from twisted.internet.testing import StringTransportWithDisconnection
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -20,6 +21,7 @@ from txconsul.dns.message import (
     NOTIMP,
     NXDOMAIN,
     OPT,
+    REFUSED,
     SERVFAIL,
     A,
     Message,
@@ -335,6 +337,43 @@ class StreamTests(SynchronousTestCase):
         self.asking.served.clock.advance(IDLE_SECONDS + 1)
         self.assertEqual(aborted, [True])
 
+    def half_close(self, name: str, count: int) -> None:
+        """Send queries, and close the client's side."""
+        packet = question(name)
+        self.stream.dataReceived((len(packet).to_bytes(2, "big") + packet) * count)
+        IHalfCloseableProtocol(self.stream).readConnectionLost()
+
+    def test_halfClose(self) -> None:
+        """After a half-close, the connection is closed at once if no response is missing."""
+        self.half_close("web.service.consul", 1)
+        self.assertEqual((len(self.answers()), self.transport.connected), (1, False))
+
+    def test_halfCloseForwarded(self) -> None:
+        """Otherwise it is closed after the last response."""
+        self.asking = Asking(recursors=(("192.0.2.1", 53),))
+        self.stream, self.transport = self.connect()
+        self.half_close("www.example.com", 2)
+        for _, upstream in self.asking.network.connections:
+            sent = upstream.transport.value()
+            upstream.dataReceived(sent[:4] + b"\x81" + sent[5:])
+            self.asking.served.clock.advance(0)
+        self.assertEqual(([one.rcode for one in self.answers()], self.transport.connected), ([NOERROR] * 2, False))
+
+    def test_halfCloseSlow(self) -> None:
+        """A client that half-closes and reads slowly gets the responses to all its queries."""
+        self.stream.pauseProducing()
+        self.half_close("web.service.consul", 70)
+        self.stream.resumeProducing()
+        self.asking.served.clock.advance(0)
+        self.assertEqual((len(self.answers()), self.transport.connected), (70, False))
+
+    def test_halfCloseUnread(self) -> None:
+        """One that never reads its last responses does not keep its connection."""
+        self.transport.abortConnection, self.transport.loseConnection = self.transport.loseConnection, lambda: None
+        self.half_close("web.service.consul", 1)
+        self.asking.served.clock.advance(IDLE_SECONDS)
+        self.assertFalse(self.transport.connected)
+
     def test_bound(self) -> None:
         """The number of connections is limited. Stopping closes them."""
         for _ in range(CONNECTIONS_MAX - 1):
@@ -403,6 +442,48 @@ class RecursorTests(SynchronousTestCase):
         self.network.refused = {53}
         self.start()
         self.assertEqual(decode(self.got[1]).rcode, SERVFAIL)
+
+    def receive(self, rest: bytes) -> None:
+        """Respond to the last query with its ID and these bytes."""
+        packet, address = self.network.sent[-1]
+        self.network.places[-1].datagramReceived(packet[:2] + rest, address)
+
+    def test_onlyHeader(self) -> None:
+        """An error without a question leads to the next recursor at once, also if its header counts one."""
+        for rcode in (FORMERR, SERVFAIL, NOTIMP, REFUSED):
+            for count in (0, 1):
+                self.start()
+                self.receive(bytes([0x81, rcode, 0, count]) + bytes(6))
+                self.assertEqual(self.network.sent[-1][1], ("192.0.2.2", 53))
+
+    def test_foreignErrors(self) -> None:
+        """A refusal of another query is ignored, and so is NXDOMAIN without a question."""
+        self.start()
+        self.reply(rcode=REFUSED, questions=[], id=decode(self.network.sent[0][0]).id ^ 1)
+        self.reply(rcode=REFUSED, questions=decode(question("www.example.org")).questions)
+        for truncated in (False, True):
+            self.reply(rcode=NXDOMAIN, questions=[], truncated=truncated)
+        self.assertEqual((self.got, len(self.network.sent)), ([], 1))
+
+    def test_truncatedWithoutQuestion(self) -> None:
+        """The records of a truncated response without a question are not passed on."""
+        self.start()
+        self.reply(questions=[], truncated=True)
+        self.assertEqual(decode(self.got[0]).answer, [])
+
+    def test_cut(self) -> None:
+        """A response may end anywhere, but only with the TC flag. The client gets its whole records."""
+        asked = question("www.example.com")
+        questions = decode(asked).questions
+        records = [ResourceRecord(questions[0].name, A, 9, (bytes([number] * 4),)) for number in range(3)]
+        packet = encode(Message(response=True, truncated=True, questions=questions, answer=records))
+        for size in range(12, len(packet)):
+            self.start()
+            self.receive(b"\x80" + packet[3:size])
+            self.assertEqual(self.got, [])
+            self.receive(packet[2:size])
+            got, whole = decode(self.got.pop()), max(size - len(asked), 0) // 16
+            self.assertEqual((got.truncated, got.questions, got.answer), (True, questions, records[:whole]))
 
     def test_silence(self) -> None:
         """If no recursor responds in time, the response is SERVFAIL, with the RA flag."""

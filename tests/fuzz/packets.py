@@ -79,6 +79,7 @@ def _edge() -> Edge:
 
 def _read_dns(data: bytes) -> None:
     """Decode a message, and send it to a DNS server over UDP and TCP."""
+    message.trim_cut_response(data)
     found = None
     with suppress(message.Malformed):
         found = message.decode(data)

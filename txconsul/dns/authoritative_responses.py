@@ -43,7 +43,15 @@ from txconsul.dns.message import (
     make_name,
 )
 from txconsul.dns.queries import Form
-from txconsul.dns.query_names import ParsedName, address_of, is_arpa, is_reversed_network, parse, reversed_address
+from txconsul.dns.query_names import (
+    ParsedName,
+    address_of,
+    is_arpa,
+    is_reverse,
+    is_reversed_network,
+    parse,
+    reversed_address,
+)
 from txconsul.dns.settings import ServiceTTLs
 from txconsul.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, encode_for_udp, room_for_answers
 from txconsul.errors import TxconsulError
@@ -142,7 +150,7 @@ class Responder:
 
     def subject(self, question: Question) -> DNSSubject:
         """What a question is about."""
-        split = None if is_arpa(question.name) else self._zone.split(question.name)
+        split = None if is_reverse(question.name) else self._zone.split(question.name)
         if split is None:
             return DNSSubject()
         lookup = None if question.type in (SOA, NS, AXFR) else parse(split[0], question.type == SRV)
@@ -191,9 +199,9 @@ class Responder:
 
     async def answer(self, question: Question, form: Form, subject: DNSSubject, lookups: Lookups) -> DNSReply:
         """Make the response to a query."""
-        if is_arpa(question.name):
-            return await self._reverse_reply(question, form, lookups)
         if not subject.domain_labels:
+            if is_arpa(question.name):
+                return await self._reverse_reply(question, form, lookups)
             if self._resolve is not None:
                 return DNSReply(refusal(question, form, SERVFAIL, True), forward=True)
             self._count_other_domain(question, lookups)

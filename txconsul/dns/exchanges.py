@@ -16,7 +16,17 @@ from twisted.internet.protocol import DatagramProtocol, Factory
 from twisted.protocols.basic import Int16StringReceiver
 from twisted.python.failure import Failure
 
-from txconsul.dns.message import Malformed, Message, Question, decode, lower_name
+from txconsul.dns.message import (
+    NOERROR,
+    NXDOMAIN,
+    Malformed,
+    Message,
+    Question,
+    decode,
+    encode,
+    lower_name,
+    trim_cut_response,
+)
 from txconsul.errors import drop_frames
 from txconsul.interfaces import INetwork
 
@@ -54,10 +64,15 @@ class Exchange:
 
     def receive(self, packet: bytes) -> None:
         """End the exchange if a packet is the response to its query."""
+        packet = trim_cut_response(packet)
         try:
             message = decode(packet)
         except Malformed:
             return
+        if not message.questions and message.rcode != NXDOMAIN and (message.truncated or message.rcode != NOERROR):
+            # Some servers send only a header. It can lead to the next server or to TCP, but says nothing about a name.
+            message.questions, message.answer, message.authority, message.additional = [self._question], [], [], []
+            packet = encode(message)
         if not message.response or packet[:2] != self.packet[:2] or len(message.questions) != 1:
             return
         echoed, asked = message.questions[0], self._question

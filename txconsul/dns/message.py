@@ -10,6 +10,7 @@ Source: RFC 1035 sections 3 and 4 (messages, compression), RFC 3596 (AAAA), RFC 
 
 from __future__ import annotations
 
+from contextlib import suppress
 from ipaddress import ip_address
 from struct import Struct, error
 from typing import NamedTuple
@@ -242,6 +243,25 @@ def decode(packet: bytes) -> Message:
         return _decode(packet)
     except (error, IndexError) as reason:
         raise Malformed("the message is cut off") from reason
+
+
+def trim_cut_response(packet: bytes) -> bytes:
+    """Return a truncated response or an error with only its whole questions and records, and others unchanged."""
+    if len(packet) < HEADER_BYTES:
+        return packet
+    id, flags, *counts = _HEADER.unpack_from(packet)
+    if not flags & _TC and read_rcode(packet) in (NOERROR, NXDOMAIN):
+        return packet
+    offset, whole = HEADER_BYTES, [0, 0, 0, 0]
+    with suppress(error, IndexError, Malformed):
+        for section, count in enumerate(counts):
+            for _ in range(count):
+                end = _read_record(packet, offset)[1] if section else _read_name(packet, offset)[1] + _TWO.size
+                if end > len(packet):
+                    raise Malformed("a question is cut off")
+                offset = end
+                whole[section] += 1
+    return _HEADER.pack(id, flags, *whole) + packet[HEADER_BYTES:offset]
 
 
 def decode_query(packet: bytes) -> Message:

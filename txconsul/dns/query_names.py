@@ -167,8 +167,13 @@ def address_of(digits: str) -> bytes | None:
 
 
 def is_arpa(name: Name) -> bool:
-    """Whether a name is for a reverse lookup."""
+    """Return whether a name is in C{arpa}."""
     return bool(name) and name[-1].lower() == _ARPA
+
+
+def is_reverse(name: Name) -> bool:
+    """Return whether a name is in one of the two domains for reverse lookups."""
+    return is_arpa(name) and lower_name(name[-2:]) in _REVERSED_LABELS
 
 
 def is_reversed_network(name: Name) -> bool:

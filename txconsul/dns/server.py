@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import msgspec
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
+from twisted.internet.interfaces import IDelayedCall, IHalfCloseableProtocol, IPushProducer, IReactorTime
 from twisted.internet.protocol import DatagramProtocol, Factory, connectionDone
 from twisted.logger import Logger
 from twisted.protocols.basic import Int16StringReceiver
@@ -416,7 +416,7 @@ class _UDPProtocol(DatagramProtocol):
             self.transport.write(response, addr)
 
 
-@implementer(IPushProducer)
+@implementer(IHalfCloseableProtocol, IPushProducer)
 class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
     """
     A TCP connection: each message follows its length (RFC 1035 4.2.2). Responses are sent when they are ready, in any
@@ -430,6 +430,8 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         self._is_open = False
         self._client_address = client_address
         self._queries = 0  # of this turn
+        self._unanswered = 0
+        self._is_half_closed = False
         self._is_congested = False
 
     def dataReceived(self, data: bytes) -> None:
@@ -448,6 +450,19 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
     def _continue(self) -> None:
         if self._is_open and self.paused and not self._is_congested:
             super().resumeProducing()
+            self._close_if_done()
+
+    def readConnectionLost(self) -> None:
+        """See L{IHalfCloseableProtocol}: the client has sent all its queries, and still gets their responses."""
+        self._is_half_closed = True
+        self._close_if_done()
+
+    def writeConnectionLost(self) -> None:
+        """See L{IHalfCloseableProtocol}."""
+
+    def _close_if_done(self) -> None:
+        if self._is_half_closed and not self._unanswered and not self.paused:
+            self.close()
 
     def callLater(self, period: float, func: Callable[[], object]) -> IDelayedCall:
         return self._factory.clock.callLater(period, func)
@@ -476,14 +491,21 @@ class _TCPProtocol(Int16StringReceiver, TimeoutMixin):
         if isinstance(response, bytes):
             self.sendString(response)
         elif response is not None:
+            self._unanswered += 1
             response.addCallback(self._send)
 
     def _send(self, answer: bytes) -> None:
+        self._unanswered -= 1
         if self._is_open:
             self.sendString(answer)
+            if self._is_half_closed:
+                self.callLater(0, self._close_if_done)  # further queries may be in the buffer now
 
     def timeoutConnection(self) -> None:
-        self.close()
+        if self._is_open:
+            self.close()
+        else:  # the client does not read its last responses
+            self.transport.abortConnection()
 
     def close(self) -> None:
         """Close the connection."""
