@@ -6,6 +6,7 @@ import os
 import select
 import signal
 import subprocess
+from itertools import product
 from pathlib import Path
 from unittest import skipUnless
 from unittest.mock import patch
@@ -31,6 +32,25 @@ class ProgramTests(SynchronousTestCase):
         self.patch(children, "_file_limit", 77)
         self.assertEqual(self.said("sh", "-c", 'ulimit -S -n; echo "$@"', "x", "a b", "$HOME"), "77\na b $HOME")
         self.assertEqual(self.said("printenv", "a.b", "c", **{"a.b": "1 2", "c": "3"}), "1 2\n3")
+
+    def test_unusualNames(self) -> None:
+        """No name of a program or variable is taken for an assignment or option, and the path needs no other tools."""
+        self.patch(children, "_file_limit", 77)
+        directory = Path(self.mktemp()).resolve()
+        directory.mkdir()
+        for name in ("plain", "a=b", "-i", "-a=b"):
+            (directory / name).symlink_to("/usr/bin/printenv")
+            for program, variable in product((name, str(directory / name)), ("usual", "my.var", "--unset")):
+                self.assertEqual(self.said(program, "--", variable, PATH=str(directory), **{variable: "1"}), "1")
+
+    def test_equalsSign(self) -> None:
+        """A script with C{=} in its path runs, with the limit."""
+        self.patch(children, "_file_limit", 77)
+        script = Path(self.mktemp() + "=a").resolve()
+        script.write_text("#!/bin/sh\nulimit -S -n; exit 2\n")
+        script.chmod(0o700)
+        process = start_program([str(script)], {"my.var": "1"}, stdout=subprocess.PIPE)
+        self.assertEqual((process.communicate()[0], process.returncode), (b"77\n", 2))
 
     def test_invitation(self) -> None:
         """Programs do not get the agent's invitation."""

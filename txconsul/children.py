@@ -68,7 +68,8 @@ def start_program(
     try:
         if _file_limit is not None:
             _check_executable(program, variables)
-            arguments = ["/bin/sh", "-c", _LIMITED, str(_file_limit), *_env_arguments(variables), *arguments]
+            command = [*_env_arguments(program, variables), _not_an_option(program, variables), *arguments[1:]]
+            arguments = ["/bin/sh", "-c", _LIMITED, str(_file_limit), *command]
         return subprocess.Popen(
             arguments, env=variables, stdin=stdin, stdout=stdout, stderr=stderr, close_fds=close_fds, process_group=0
         )
@@ -119,10 +120,21 @@ def _check_executable(program: str, environment: Mapping[str, str]) -> None:
         raise FileNotFoundError(program)
 
 
-def _env_arguments(environment: Mapping[str, str]) -> list[str]:
+def _not_an_option(program: str, environment: Mapping[str, str]) -> str:
+    """Return a name of a program that does not start with a hyphen."""
+    if not program.startswith("-"):
+        return program
+    return os.path.join(os.curdir, shutil.which(program, path=environment.get("PATH")) or program)
+
+
+def _env_arguments(program: str, environment: Mapping[str, str]) -> list[str]:
     """
     Return arguments for env(1) that set the variables whose names are not valid in a shell, such as C{spring.profile}.
     The shell drops them.
     """
     pairs = [f"{name}={value}" for name, value in environment.items() if not (name.isascii() and name.isidentifier())]
-    return ["env", *pairs] if pairs else []
+    if not pairs:
+        return []
+    env, nice = (shutil.which(name, path=os.defpath) or name for name in ("env", "nice"))
+    # env would take a program with "=" for one more variable. nice executes it, and changes nothing.
+    return [env, "--", *pairs, *([nice, "-n", "0"] if "=" in program else [])]
