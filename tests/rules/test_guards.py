@@ -41,6 +41,7 @@ OPTIONAL = {
     "AgentContext.check_promotion": "without it, the request is refused",
     "Budget.extra_bytes": "it sizes caches",
     "CacheBudget.count_instances": "it sizes caches",
+    "CheckRunner.must_wait": "it chooses when a run starts, and only checks with programs wait",
     "DNSServer.hides_all": "it chooses what the doctor counts, and changes no response",
     "DoorContext.is_silent": "it chooses how long a prepared query waits",
     "Fetcher.may_follow": "the default is the strict rule",

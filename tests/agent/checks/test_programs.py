@@ -15,13 +15,15 @@ from twisted.internet.task import Clock, deferLater
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from tests.agent.local_agent import NoPrograms
+from tests.agent.local_agent import LocalAgent, NoPrograms
 from txconsul.agent.checks import programs
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, program_starter
 from txconsul.agent.checks.script import ScriptCheck
 from txconsul.children import CannotStartProgram
-from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
+from txconsul.language.duration import SECOND
+from txconsul.records.catalog.services import CheckType
+from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult, HealthCheck
 
 
 class ScriptTests(SynchronousTestCase):
@@ -72,19 +74,73 @@ class ScriptTests(SynchronousTestCase):
         result = self.successResultOf(self.make("no-such").run())
         self.assertEqual(result, CheckResult(status=CRITICAL, output="no no-such", certain=True))
 
-    def test_stop(self) -> None:
-        """A check that is stopped or cancelled kills its program."""
-        self.check.run()
-        self.check.stop()
-        self.assertTrue(self.programs.started[-1].killed)
-        self.check.stop()
-        found = self.check.run()
-        program = self.programs.started[-1]
-        self.patch(program, "kill", lambda: None)
-        found.addErrback(lambda _: None)
-        found.cancel()
-        program.ended.callback(None)
-        self.assertEqual(self.clock.getDelayedCalls(), [])
+
+class StoppedScriptTests(SynchronousTestCase):
+    """A script, with a timeout of 30 s, that runs while its check is removed or replaced."""
+
+    def setUp(self) -> None:
+        self.agent = LocalAgent()
+        self.started = self.agent.programs.started
+        self.results: list[tuple[str, str]] = []
+        self.patch(self.agent.local, "update_check", lambda id, status, *_: self.results.append((id, status)))
+        self.start(script_args=("old",))
+        self.advance(1)
+        (self.old,) = self.started
+
+    def start(self, id: str = "c", **fields: Any) -> None:
+        """Start or replace a check."""
+        self.agent.running.start(HealthCheck(check_id=id), CheckType(interval=SECOND, **fields), ("",))
+
+    def advance(self, seconds: int) -> None:
+        """Let time pass."""
+        for _ in range(seconds * 4):
+            self.agent.clock.advance(0.25)
+
+    def test_finishes(self) -> None:
+        """It finishes without a result."""
+        self.agent.running.stop("c")
+        self.advance(28)
+        self.old.ended.callback(0)
+        self.advance(5)
+        self.assertEqual((self.old.killed, self.results, self.started), (False, [], [self.old]))
+
+    def test_timeout(self) -> None:
+        """Its timeout kills it."""
+        self.agent.running.stop("c")
+        self.advance(31)
+        self.assertEqual((self.old.killed, self.results), (True, []))
+
+    def test_agentStops(self) -> None:
+        """The agent's stop kills it, and the scripts of registered checks."""
+        self.agent.running.stop("c")
+        self.start("other", script_args=("other",))
+        self.advance(1)
+        self.agent.running.stop_all()
+        self.assertEqual(([one.killed for one in self.started], self.results), ([True, True], []))
+
+    def test_nextRunWaits(self) -> None:
+        """The last replacement runs after it. The wait does not count towards that one's timeout."""
+        for name in ("second", "third"):
+            self.start(script_args=(name,), timeout=2 * SECOND)
+            self.advance(10)
+        self.assertEqual(self.started, [self.old])
+        self.old.ended.callback(2)
+        self.advance(1)
+        self.started[1].ended.callback(0)
+        self.assertEqual(([one.arguments for one in self.started[1:]], self.results), ([("third",)], [("c", PASSING)]))
+
+    def test_cannotBeKilled(self) -> None:
+        """The wait ends after its timeout, also if it runs as another user and survives."""
+        self.patch(self.old, "kill", lambda: None)
+        self.start(script_args=("new",))
+        self.advance(32)
+        self.assertEqual(len(self.started), 2)
+
+    def test_otherType(self) -> None:
+        """A replacement that runs no program does not wait."""
+        self.start(tcp="127.0.0.1:1")
+        self.advance(1)
+        self.assertEqual(self.results, [("c", CRITICAL)])
 
 
 class TailTests(SynchronousTestCase):

@@ -29,6 +29,8 @@ INTERVAL_SECONDS_MIN = 1.0
 #: The step is this share of the interval, but at most L{STEP_SECONDS_MAX}.
 STEP_SHARE = 0.02
 STEP_SECONDS_MAX = 0.05
+#: Seconds after which a run that must wait is tried again.
+_WAIT_SECONDS = 0.1
 
 
 class Thresholds:
@@ -69,6 +71,7 @@ class CheckRunner:
     @param timeout: seconds after which a run is cancelled, and counts as critical.
     @param notify: called with C{(status, output)} after each run that reaches a threshold.
     @param step_max: see L{STEP_SHARE}.
+    @param must_wait: returns whether a run cannot start yet. The wait does not count towards the timeout.
     @ivar is_early: the service may still be starting, so this run counts towards no threshold of failures.
     """
 
@@ -84,7 +87,9 @@ class CheckRunner:
         rng: Random,
         notify: Callable[[str, str], object],
         step_max: float = STEP_SECONDS_MAX,
+        must_wait: Callable[[], bool] | None = None,
     ) -> None:
+        self._must_wait = must_wait
         self._check = check
         self._interval = max(interval, INTERVAL_SECONDS_MIN)
         self._step = min(self._interval * STEP_SHARE, step_max)
@@ -132,6 +137,9 @@ class CheckRunner:
             self._log.failure("Cannot cancel a check")
 
     def _run_check(self) -> None:
+        if self._must_wait is not None and self._must_wait():
+            self._call = self._clock.callLater(_WAIT_SECONDS, self._run_check)
+            return
         self._current = current = maybeDeferred(self._check.run)
         self._call = CheckTimeout(self._clock, self._timeout, self._time_out)
         current.addBoth(self._result_received, current)

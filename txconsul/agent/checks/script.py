@@ -13,7 +13,7 @@ from twisted.internet.interfaces import IReactorTime
 from zope.interface import implementer
 
 from txconsul.agent.checks.output_limits import OutputTail
-from txconsul.agent.checks.programs import Program, Start
+from txconsul.agent.checks.programs import Start
 from txconsul.agent.timers import cancel
 from txconsul.children import CannotStartProgram
 from txconsul.interfaces import ICheck
@@ -45,7 +45,6 @@ class ScriptCheck:
         self._arguments = arguments
         self._timeout = timeout
         self._output_size_max = output_size_max
-        self._program: Program | None = None
 
     def run(self) -> Deferred[CheckResult]:
         """See L{ICheck}. The result waits for the end of the program, so two never run at the same time."""
@@ -54,7 +53,6 @@ class ScriptCheck:
             program = self._start(self._arguments, output)
         except CannotStartProgram as error:
             return succeed(CheckResult(status=CRITICAL, output=str(error), certain=True))
-        self._program = program
         timed_out = False
 
         def expire() -> None:
@@ -63,7 +61,6 @@ class ScriptCheck:
             program.kill()
 
         def ended(code: int | None) -> CheckResult:
-            self._program = None
             cancel(call)
             if not timed_out:
                 return CheckResult(status=status_of_exit(code), output=output.text_with_note())
@@ -72,11 +69,10 @@ class ScriptCheck:
             return CheckResult(status=CRITICAL, output=f"{text}\n\n{tail}" if tail else text, certain=True)
 
         call = self._clock.callLater(self._timeout, expire)
-        result: Deferred[CheckResult] = Deferred(lambda _: program.kill())
+        result: Deferred[CheckResult] = Deferred()
         # A cancelled Deferred has fired already.
         program.ended.addCallback(ended).addCallback(lambda value: None if result.called else result.callback(value))
         return result
 
     def stop(self) -> None:
-        if self._program is not None:
-            self._program.kill()
+        """See L{ICheck}. A running program may go on until its timeout, so that it can remove its locks and files."""

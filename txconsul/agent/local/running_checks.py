@@ -132,6 +132,8 @@ class RunningChecks:
         self._running: dict[str, _Running] = {}
         self._sizes: dict[str, int] = {}
         self._behaviours: dict[str, tuple[str, CheckType, tuple[str, ...]]] = {}
+        #: The running script of each ID, also of a stopped check, and the time until which the next run waits for it.
+        self._programs: dict[str, tuple[Program, float]] = {}
         self._first_runs = FirstRuns(local, self._clock)
 
     def validate(self, definition: CheckType, configured: bool) -> None:
@@ -254,13 +256,18 @@ class RunningChecks:
         thresholds = Thresholds(
             definition.success_before_passing, definition.failures_before_warning or critical, critical
         )
-        environment = self._environment._replace(start=partial(self._start_program, id))
-        check = make_check(definition, environment, self._sizes[id])
         # The built-in checks report their own timeout first, with a better message than the runner has.
         timeout = timeout_of(definition) + (0 if runs_as(definition) == "plugin" else TIMEOUT_GRACE_SECONDS)
-        return CheckRunner(check, definition.interval / SECOND, timeout, thresholds, self._clock, self._rng, notify)
+        environment = self._environment._replace(start=partial(self._start_program, id, timeout))
+        check, interval = make_check(definition, environment, self._sizes[id]), definition.interval / SECOND
+        must_wait = partial(self._must_wait, id) if runs_programs(definition, environment) else None
+        return CheckRunner(check, interval, timeout, thresholds, self._clock, self._rng, notify, must_wait=must_wait)
 
-    def _start_program(self, id: str, arguments: Sequence[str], output: OutputTail) -> Program:
+    def _must_wait(self, id: str) -> bool:
+        """Return whether an earlier script of a check still runs. One that survives its timeout does not count."""
+        return id in self._programs and self._clock.seconds() < self._programs[id][1]
+
+    def _start_program(self, id: str, timeout: float, arguments: Sequence[str], output: OutputTail) -> Program:
         """Start the program of a check, and note whether that was possible."""
         try:
             program = self._environment.start(arguments, output)
@@ -269,7 +276,14 @@ class RunningChecks:
             self._entrance.keeps_failing(id, FAULT, f"check {id}: {error}")
             raise
         self._entrance.forget(id)
+        self._programs[id] = program, self._clock.seconds() + timeout
+        program.ended.addCallback(self._forget_program, id, program)
         return program
+
+    def _forget_program(self, code: int | None, id: str, program: Program) -> int | None:
+        if id in self._programs and self._programs[id][0] is program:
+            del self._programs[id]
+        return code
 
     def update(self, id: str, status: str, output: str) -> float | None:
         """
@@ -293,7 +307,7 @@ class RunningChecks:
         return check.ttl
 
     def stop(self, id: str) -> None:
-        """Stop a check."""
+        """Stop a check. Its running script may finish, without a result."""
         self._behaviours.pop(id, None)
         self._sizes.pop(id, None)
         self._entrance.forget(id)
@@ -302,10 +316,12 @@ class RunningChecks:
             running.stop()
 
     def stop_all(self) -> None:
-        """Stop all checks."""
+        """Stop all checks, and kill all scripts."""
         self._first_runs.stop()
         for id in list(self._running):
             self.stop(id)
+        for program, _ in list(self._programs.values()):
+            program.kill()
 
     def count(self, ttl: bool) -> int:
         """Return the number of running checks: those with a TTL, or the others."""
