@@ -75,6 +75,11 @@ class EndpointTests(SimulatedHosts, SynchronousTestCase):
     def test_ownCA(self):
         self.assertEqual(self.successResultOf(self.post(f"https://{NAME}/", self.policy)), b"blue")
 
+    def test_finalDot(self):
+        connect = self.network.connect
+        self.network = SimpleNamespace(clock=self.clock, connect=lambda _, factory: connect(f"tcp:{NAME}:443", factory))
+        self.assertEqual(self.successResultOf(self.post(f"https://{NAME}./", self.policy)), b"blue")
+
     def test_unknownCAIsRefused(self):
         self.assertIn("certificate verify failed", str(self.failureResultOf(self.post(f"https://{NAME}/")).value))
 

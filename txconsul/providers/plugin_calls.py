@@ -17,6 +17,7 @@ from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, drop_frames
+from txconsul.net.http.response_owner import ResponseOwner
 from txconsul.net.throttled_log import ThrottledLog
 
 T = TypeVar("T")
@@ -107,10 +108,11 @@ class PluginCaller:
         Call a method as L{start} does, with a time limit.
 
         @return: a Deferred of its result. It fails with L{PluginTimedOut} after C{seconds}, and can be cancelled, even
-            if the plugin ignores the cancellation.
+            if the plugin ignores the cancellation. Both close the call's unfinished HTTP responses.
         """
 
         def finish(outcome: object) -> object:
+            responses.end(outcome)
             is_in_time = timer.active()
             if is_in_time:
                 timer.cancel()
@@ -125,14 +127,15 @@ class PluginCaller:
             return outcome  # the plugin may return the same Deferred again
 
         def expire() -> None:
-            self.attempt(pending, "cancel")
+            responses.cancel(lambda: self.attempt(pending, "cancel"))
             result.errback(PluginTimedOut(f"{self.label} did not respond within {seconds:g} s"))
 
         def cancel(_: object) -> None:
             timer.cancel()
-            self.attempt(pending, "cancel")
+            responses.cancel(lambda: self.attempt(pending, "cancel"))
 
-        pending = start_call(lambda: getattr(owner, method)(*arguments))
+        responses = ResponseOwner()
+        pending = responses.run(start_call, lambda: getattr(owner, method)(*arguments))
         result: Deferred[Any] = Deferred(cancel)
         timer = clock.callLater(seconds, expire)
         pending.addBoth(finish)

@@ -15,8 +15,9 @@ from twisted.internet.defer import Deferred, DeferredLock
 from twisted.python.failure import Failure
 from zope.interface import directlyProvides, implementer, providedBy
 
-from txconsul.errors import GapInLog
+from txconsul.errors import GapInLog, drop_frames
 from txconsul.interfaces import ISnapshotSink
+from txconsul.net.http.response_owner import ResponseOwner
 from txconsul.plugins import PluginError
 from txconsul.providers.plugin_calls import PluginCaller, is_built_in
 
@@ -76,7 +77,22 @@ def network_proxy(network: object, caller: PluginCaller) -> Any:
 
 def check_proxy(check: object, caller: PluginCaller) -> Any:
     """Wrap an C{ICheck}. The exception of a run is passed on, since its text is the check's output."""
-    run = replace(caller.expecting(*NETWORK_ERRORS), error=None).start
+    start = replace(caller.expecting(*NETWORK_ERRORS), error=None).start
+
+    def run(*call: Any) -> Deferred[Any]:
+        def finish(outcome: object) -> None:
+            responses.end(outcome)
+            if not result.called:
+                result.callback(outcome)
+            elif isinstance(outcome, Failure):
+                drop_frames(outcome)
+
+        responses = ResponseOwner()
+        pending = responses.run(start, *call)
+        result: Deferred[Any] = Deferred(lambda _: responses.cancel(pending.cancel))
+        pending.addBoth(finish)
+        return result
+
     return _Proxy(check, caller, run=run, stop=caller.attempt)
 
 
