@@ -340,6 +340,11 @@ class TLSTests(ServedTestCase):
         (folder / "authority.pem").write_bytes(Path(self.ca).read_bytes())
         return str(folder)
 
+    def test_finalDot(self) -> None:
+        """The server's name may end with a dot."""
+        settings = self.settings(self.https(), ca_file=self.ca, server_name="server.dc1.consul.")
+        self.assertEqual(connect(settings).call("GET", "/v1/x").read(), b"GET /v1/x")
+
     def test_mistrust(self) -> None:
         """An unknown authority or another name is an error, but not without verification."""
         address = self.https()

@@ -59,7 +59,7 @@ class OutgoingTLS:
         now: float | None = None,
     ) -> None:
         self._now = now
-        self._contexts: dict[tuple[bool, Sequence[bytes]], ClientTLS] = {}
+        self._contexts: dict[tuple[bool, Sequence[bytes], bool], ClientTLS] = {}
         self.change(identity, server_name, limits)
 
     def change(self, identity: Identity, server_name: str, limits: TLSLimits = UNLIMITED) -> None:
@@ -79,12 +79,17 @@ class OutgoingTLS:
             self._anonymous = OutgoingTLS(identity, self.server_name, self._limits, now=self._now)
         return self._anonymous
 
-    def client(self, verify: bool, protocols: Sequence[bytes]) -> ClientTLS:
+    def client(self, verify: bool, protocols: Sequence[bytes], legacy_servers: bool = False) -> ClientTLS:
         """The TLS context for these options, shared by all connections that use them."""
-        key = (verify, tuple(protocols))
+        key = (verify, tuple(protocols), legacy_servers)
         if key not in self._contexts:
             self._contexts[key] = ClientTLS(
-                self._identity, verify=verify, protocols=protocols, now=self._now, limits=self._limits
+                self._identity,
+                verify=verify,
+                protocols=protocols,
+                now=self._now,
+                limits=self._limits,
+                legacy_servers=legacy_servers,
             )
         return self._contexts[key]
 
@@ -97,12 +102,14 @@ class TLSOptions(NamedTuple):
         for any name.
     @ivar verify: whether the certificate is verified.
     @ivar protocols: for ALPN.
+    @ivar legacy_servers: see L{ClientTLS}.
     """
 
     settings: OutgoingTLS
     server_name: str | None = ""
     verify: bool = True
     protocols: tuple[bytes, ...] = ()
+    legacy_servers: bool = False
 
     def name(self, host: str) -> str | None:
         """The name that the certificate of a host must have; None for any."""
@@ -234,7 +241,7 @@ def _connect(
 ) -> Deferred[IProtocol]:
     handshake = None
     if (tls := target.tls) is not None:
-        creator = tls.settings.client(tls.verify, tls.protocols).creator(tls.name(target.host))
+        creator = tls.settings.client(tls.verify, tls.protocols, tls.legacy_servers).creator(tls.name(target.host))
         handshake = TLSHandshake(factory)
         factory = TLSFactory(creator, factory_for(lambda: handshake), is_client=True)
     connected: Deferred[IProtocol]

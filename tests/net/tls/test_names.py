@@ -42,6 +42,13 @@ class NameTests(SynchronousTestCase):
             presented = certificate(unusual, *USUAL)
             self.assertEqual([name for name in valid + others if has_name(presented, name)], valid, unusual)
 
+    def test_finalDot(self):
+        """A host name may have one final dot, and an address none."""
+        valid = ["server.dc1.consul.", "s1.server.dc1.consul.", "dotted.consul."]
+        others = ["server.dc1.consul..", "server.dc2.consul.", "10.0.0.1.", "."]
+        presented = certificate(*USUAL, x509.DNSName("dotted.consul."))
+        self.assertEqual([name for name in valid + others if has_name(presented, name)], valid)
+
     def test_noUsableName(self):
         """Without a usable name a certificate is valid for nothing, not even its common name."""
         for presented in None, certificate(), certificate(*UNUSUAL):

@@ -155,7 +155,7 @@ def _make_http(options: CheckOptions) -> ICheck:
         timeout=options.timeout,
         output_size_max=options.output_size_max,
         redirects=not definition.disable_redirects,
-        tls=options.tls(),
+        tls=options.tls()._replace(legacy_servers=True),
         environment=options.environment.variables,
     )
 

@@ -38,6 +38,7 @@ class HTTPCheck:
 
     @param timeout: seconds, including redirects.
     @param output_size_max: maximum size of the body in the output, in bytes.
+    @param needs_body: follow no redirect that would drop the body of the request.
     @param tls: for URLs with C{https}.
     @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
     """
@@ -53,6 +54,7 @@ class HTTPCheck:
         timeout: float = 10.0,
         output_size_max: int = 4096,
         redirects: bool = True,
+        needs_body: bool = False,
         tls: TLSOptions | None = None,
         environment: Mapping[str, str] | None = None,
     ) -> None:
@@ -64,6 +66,7 @@ class HTTPCheck:
         self._network = network
         self._output_size_max = output_size_max
         self._redirects = redirects
+        self._needs_body = needs_body
         tls = (tls or TLSOptions(OutgoingTLS()))._replace(protocols=PROTOCOLS)
         self._encoder = HTTPRequestEncoder(network, tls, environment or {}, _DEFAULTS)
 
@@ -142,6 +145,8 @@ class HTTPCheck:
         url = redirect_target(configured, request.url, response.location, method)
         if is_other_port(configured, url):
             headers, body = {}, b""
+        if self._needs_body and body != request.body:
+            raise NotFollowed("the request would lose its body")
         redirected = self._encoder.prepare(url.geturl(), method, headers, body)
         if (tls := redirected.target.tls) is None or origin(url) == origin(configured):
             return redirected

@@ -1,5 +1,5 @@
 """
-Which redirects an HTTP check follows.
+Which redirects an HTTP check follows. A watch's HTTP handler follows those of them that keep its body.
 
 A service chooses their targets, and can read its check's output. It must not reach other hosts in this way, nor read or
 change what listens at other ports of its host, such as Envoy's admin interface.

@@ -98,7 +98,7 @@ def _http_handler(handler: HTTPHandler, network: INetwork) -> Handler:
             body=change.line.decode(),
             timeout=handler.timeout,
             output_size_max=OUTPUT_BYTES_MAX,
-            redirects=False,
+            needs_body=True,
             tls=TLSOptions(OutgoingTLS(), verify=handler.verify),
             environment=os.environ,
         )

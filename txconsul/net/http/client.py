@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
-from urllib.parse import SplitResult, urljoin, urlsplit
+from urllib.parse import SplitResult, quote, urljoin, urlsplit
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IProtocol, IProtocolFactory
@@ -36,6 +36,8 @@ REDIRECTS = (301, 302, 303, 307, 308)
 REDIRECTS_TO_GET = (301, 302, 303)
 #: A token of RFC 9110, section 5.6.2.
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+#: A path that Go sends as it is.
+_ESCAPED_PATH = re.compile(r"[-0-9A-Za-z._~/%$&+,:;=@!'()*\[\]]*")
 #: Headers that are not sent to another host after a redirect.
 _SAME_HOST_ONLY = frozenset({"authorization", "cookie", "host", "x-consul-token"})
 #: Headers that the client sets itself.
@@ -70,6 +72,11 @@ class OutgoingRequest(NamedTuple):
 def same_host(before: SplitResult, after: SplitResult) -> bool:
     """Whether a redirect keeps the scheme, the host and the port."""
     return (after.scheme, after.netloc) == (before.scheme, before.netloc)
+
+
+def _escape_path(path: str) -> str:
+    """Escape a path as Go does, but always keep its own escapes: Go turns C{%2F} beside a space into a slash."""
+    return path if _ESCAPED_PATH.fullmatch(path) else quote(path, safe="/%$&+,:;=@", errors="surrogateescape")
 
 
 class HTTPRequestEncoder:
@@ -121,7 +128,7 @@ class HTTPRequestEncoder:
         if not _TOKEN.fullmatch(method):
             raise ValueError(f'net/http: invalid method "{method}"')
         address = url.netloc.rpartition("@")[2]
-        path = (url.path or "/").replace(" ", "%20")
+        path = _escape_path(url.path or "/")
         if url.query:
             path += f"?{url.query}"
         to_proxy = proxy is not None and url.scheme == "http"

@@ -31,7 +31,7 @@ def start_tls(plain: socket.socket, context: ssl.SSLContext, host: str) -> socke
     """
     context.__class__ = ssl.SSLContext  # gevent may have replaced the class since the context was made
     try:
-        tls_socket = context.wrap_socket(plain, server_hostname=host)
+        tls_socket = context.wrap_socket(plain, server_hostname=host.removesuffix("."))
         tls_socket.settimeout(None)
         return tls_socket
     except TimeoutError:

@@ -3,7 +3,8 @@ TLS for clients: one OpenSSL context for all connections with the same settings;
 
 A context with the system's authorities takes milliseconds and hundreds of kilobytes: too much for one per health check.
 
-Source: RFC 6125 and RFC 9525 (names), RFC 6066, section 3 (no server name for addresses), RFC 7301 (ALPN).
+Source: RFC 6125 and RFC 9525 (names), RFC 6066, section 3 (a server name is no address, and has no final dot),
+RFC 7301 (ALPN).
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ class ClientTLS:
         now: float | None = None,
         limits: TLSLimits = UNLIMITED,
         resume: bool = False,
+        legacy_servers: bool = False,
     ) -> None:
         """
         @param verify: whether the certificate must be of a trusted authority and have the expected name.
@@ -61,6 +63,7 @@ class ClientTLS:
         @param min_version: as for L{server_options<txconsul.net.tls.contexts.server_options>}, like the next two.
         @param now: when certificates must be valid, in seconds since 1970; None for the time of each handshake.
         @param resume: resume sessions with verified servers; see L{txconsul.net.tls.sessions}.
+        @param legacy_servers: accept TLS 1.2 without RFC 5746, and never renegotiate, as Go does.
         @raise TLSUnusable: a version or cipher suite is unknown, or none of the curves can be used.
         """
         options = version_arguments(min_version)
@@ -72,6 +75,8 @@ class ClientTLS:
         self._context = CertificateOptions(**options, enableSessionTickets=resume).getContext()
         if verify and not identity.trusted and (authorities := extra_authorities_file()):
             self._context.load_verify_locations(authorities)
+        if legacy_servers:
+            self._context.set_options(SSL.OP_LEGACY_SERVER_CONNECT | SSL.OP_NO_RENEGOTIATION)
         identity.load_into(self._context)
         key_exchange_limits(cipher_suites, curves).apply(self._context)
         limits.apply(self._context)
@@ -152,10 +157,11 @@ class _Creator:
             server = None if transport is None else transport.getPeer()
             _handshakes[connection] = handshake = _Handshake(self._name, self._sessions, server)
             handshake.offer_session(connection)
-        if self._name and not is_address(self._name):
+        name = (self._name or "").removesuffix(".")
+        if name and not is_address(name):
             # An invalid name fails later, when the certificate is verified.
             with suppress(UnicodeError):
-                connection.set_tlsext_host_name(self._name.encode("idna"))
+                connection.set_tlsext_host_name(name.encode("idna"))
         return connection
 
 

@@ -13,8 +13,19 @@ from OpenSSL import SSL, crypto
 from twisted.internet.interfaces import ITransport
 from twisted.python.failure import Failure
 
-#: OpenSSL's verification errors (X509_verify_cert_error_string(3)) that have messages of their own.
-_NOT_YET_VALID, _EXPIRED = 9, 10
+#: OpenSSL's verification errors (X509_verify_cert_error_string(3)), and their messages.
+_REASONS = {
+    **dict.fromkeys((2, 7, 18, 19, 20, 21, 27), "certificate signed by unknown authority"),
+    **dict.fromkeys((9, 10), "certificate has expired or is not yet valid"),
+    25: "too many intermediates for path length constraint",
+    **dict.fromkeys((26, 39), "certificate specifies an incompatible key usage"),
+    **dict.fromkeys((32, 79), "an issuer's key usage or basic constraints do not allow it to sign certificates"),
+    34: "unhandled critical extension",
+    **dict.fromkeys((47, 48), "an issuer's name constraints do not allow the certificate's names"),
+    66: "certificate's key is too short",
+    67: "an issuer's key is too short",
+    68: "certificate is signed with an insecure algorithm",
+}
 #: OpenSSL's errors for a peer that does not speak TLS.
 _NO_TLS = frozenset({"wrong version number", "http request", "packet length too long", "record layer failure"})
 
@@ -25,9 +36,7 @@ _untrusted: WeakKeyDictionary[SSL.Connection, str] = WeakKeyDictionary()
 def verify_callback(connection: SSL.Connection, certificate: crypto.X509, number: int, depth: int, good: int) -> bool:
     """For L{SSL.Context.set_verify}: accept OpenSSL's verdict, and keep the reason for a refusal."""
     if not good:
-        expired = number in (_NOT_YET_VALID, _EXPIRED)
-        why = "certificate has expired or is not yet valid" if expired else "certificate signed by unknown authority"
-        set_untrusted(connection, why)
+        set_untrusted(connection, _REASONS.get(number, f"certificate is invalid (OpenSSL's verify error {number})"))
     return bool(good)
 
 

@@ -27,9 +27,20 @@ def is_address(name: str) -> bool:
 
 
 def has_name(certificate: crypto.X509 | None, name: str) -> bool:
-    """Whether a certificate is valid for a host name or an IP address. Its common name does not count."""
+    """
+    Return whether a certificate is valid for an IP address or a host name, which may end with a dot.
+
+    The certificate's common name does not count.
+    """
     if certificate is None:
         return False
+    relative = name.removesuffix(".")
+    return _matches(certificate, name) or (
+        relative != name and not is_address(relative) and _matches(certificate, relative)
+    )
+
+
+def _matches(certificate: crypto.X509, name: str) -> bool:
     try:
         wanted = IPAddress_ID(name) if is_address(name) else DNS_ID(name)
         verify_service_identity(list(_patterns(certificate.to_cryptography())), [wanted], [])
