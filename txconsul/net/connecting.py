@@ -142,7 +142,7 @@ class ConnectionAttempt:
         try:
             protocol = self._factory.buildProtocol(address_of(family, address))
             if protocol is None:
-                raise NoProtocol()
+                raise NoProtocol("the factory made no protocol")
         except Exception:
             self._fail(Failure())
             return

@@ -124,7 +124,7 @@ class _ServerCheck(PeerCheck):
     def _hand_over(self) -> IProtocol:
         protocol = self._factory.buildProtocol(self.transport.getPeer())
         if protocol is None:
-            raise NoProtocol()
+            raise NoProtocol("the factory made no protocol")
         self.transport.hand_over(protocol)
         return protocol
 

@@ -88,7 +88,7 @@ class _Tunnel(ProtocolSwitch):
                 return
             protocol = self._factory.buildProtocol(self.transport.getPeer())
             if protocol is None:
-                raise NoProtocol()
+                raise NoProtocol("the factory made no protocol")
             self.inner = protocol
             protocol.makeConnection(self.transport)
         except Exception as error:  # also of the protocol inside: the caller gets it, as from Twisted's endpoints

@@ -273,7 +273,7 @@ class MemoryConnectionAttempt:
             self._fail(Failure())
             return
         if protocol is None:
-            self._fail(NoProtocol())
+            self._fail(NoProtocol("the factory made no protocol"))
             return
         self._cancel_timers()
         stream.ended = self._factory.doStop

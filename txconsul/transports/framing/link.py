@@ -111,7 +111,7 @@ class _Greeter(ProtocolSwitch):
             self.hand_over(self._protocol)
 
     def started(self) -> IProtocol:
-        """Return the protocol. @raise NoProtocol: the factory made none."""
+        """Return the protocol. @raise NoProtocol: it is not connected, or the factory made none."""
         if self._protocol is None:
-            raise NoProtocol()
+            raise NoProtocol("connect has returned before its protocol was connected, or the factory made no protocol")
         return self._protocol
