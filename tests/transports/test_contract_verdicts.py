@@ -7,11 +7,14 @@ from itertools import combinations
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.error import ConnectError
 from twisted.internet.task import Clock
+from twisted.protocols.policies import ProtocolWrapper
+from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests import long_search, slow
-from tests.transports.wrappers import Encoded, Serving, SinglePortEncoding, WrappedNetwork, Wrapping
+from tests.transports.wrappers import Encoded, Layered, Serving, SinglePortEncoding, WrappedNetwork, Wrapping
 from txconsul.net.http.client import request
+from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.testing import MemoryCluster
 from txconsul.testing.contracts import TransportContract
 
@@ -71,6 +74,31 @@ class Sharing(WrappedNetwork):
         return protocol
 
 
+class EndsWhenEmpty(ProtocolWrapper):
+    def write(self, data):
+        if data:
+            super().write(data)
+        else:
+            self.loseConnection()
+
+
+class AddsTrailer(ProtocolWrapper):
+    def loseConnection(self):
+        self.write(b"trailer")
+        super().loseConnection()
+
+
+class Mutual(Layered):
+    """The manual's recipe for mutual TLS."""
+
+    def wrap_client(self, endpoint, options, context, clock, is_client=True):
+        tls = context.tls.mutual("servers" if context.link == "wan" else "datacenter")
+        return endpoint.wrapped(lambda factory: TLSMemoryBIOFactory(tls, is_client, factory, clock=clock))
+
+    def wrap_server(self, *arguments):
+        return self.wrap_client(*arguments, is_client=False)
+
+
 class VerdictTests(SynchronousTestCase):
     def complaint(self, provider, links, test="test_streams"):
         """Run one test of the contract, and return its error; empty if it passes."""
@@ -120,6 +148,43 @@ class VerdictTests(SynchronousTestCase):
             self.assert_verdicts(Wrapping(), links, True)
             self.assert_verdicts(Wrapping(Encoded), links, encoded)
             self.assert_verdicts(SinglePortEncoding(), links, single_port)
+
+    def test_emptyWrite(self):
+        self.assertIn("skip empty data", self.complaint(Layered(EndsWhenEmpty), ["rpc"], "test_emptyWrite"))
+
+    def test_noEmptyWriteInGossip(self):
+        self.assertEqual(self.complaint(Layered(EndsWhenEmpty), ["lan"], "test_emptyWrite"), "")
+
+    def test_callsNeedCertificate(self):
+        for link in ("rpc", "wan"):
+            complaint = self.complaint(Mutual(), [link], "test_callerWithoutCertificate")
+            self.assertIn("set needs_certificate_files = True", complaint)
+            self.assertEqual(len(self.flushLoggedErrors(TLSUnusable)), 1)
+
+    def test_gossipNeedsCertificate(self):
+        self.assertEqual(self.complaint(Mutual(), ["lan"], "test_callerWithoutCertificate"), "")
+
+    def test_onlyCertificateFiles(self):
+        self.patch(TransportContract, "needs_certificate_files", True)
+        self.assertEqual(self.complaint(Mutual(), ["rpc", "wan"], "test_callerWithoutCertificate"), "")
+
+    def test_changedBytes(self):
+        """A wrong C{changes_bytes = False} is found at either end, and on each link."""
+        for link, client, server in (
+            ("lan", Encoded, Encoded),
+            ("rpc", Encoded, ProtocolWrapper),
+            ("rpc", ProtocolWrapper, Encoded),
+            ("wan", AddsTrailer, AddsTrailer),
+            ("clients", Encoded, Encoded),
+        ):
+            complaint = self.complaint(Layered(client, server, changes_bytes=False), [link], "test_unchangedBytes")
+            self.assertIn("set changes_bytes = True", complaint)
+
+    def test_defaultLinks(self):
+        self.assertEqual(self.complaint(Layered(), TransportContract.links, "test_resolve"), "")
+
+    def test_ownLinks(self):
+        self.assertIn("between agents", self.complaint(Layered(), list(TransportContract.links), "test_resolve"))
 
     def test_forgottenTunnel(self):
         """A transport passes only if it replaces a tunnel that a firewall has forgotten."""

@@ -4,10 +4,14 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from twisted.application.service import IService, Service
+from twisted.internet.defer import Deferred, TimeoutError, succeed
+from twisted.internet.error import NoProtocol
 from twisted.internet.protocol import Factory, Protocol
-from twisted.protocols.policies import WrappingFactory
-from twisted.trial.unittest import SynchronousTestCase
+from twisted.protocols.policies import TimeoutFactory, WrappingFactory
+from twisted.trial.unittest import SynchronousTestCase, TestCase
 
+from tests import slow
+from txconsul.testing import MemoryCluster, contracts
 from txconsul.testing.contracts.hosts import SimulatedHosts
 from txconsul.testing.contracts.transports import server_context
 from txconsul.transports.endpoints import EndpointTransport
@@ -65,6 +69,25 @@ class EndpointTransportTests(SimulatedHosts, SynchronousTestCase):
             self.clock.advance(0.02)
         self.assertEqual(len(other.streams), 16)
 
+    def test_noPoolWithoutFraming(self):
+        self.transport.changes_bytes = False
+        self.assertRaises(ValueError, self.network, max_connections="8")
+
+    def test_timeLimitWithoutFraming(self):
+        self.transport.changes_bytes = False
+        self.transport.wrap_client = lambda *_: SimpleNamespace(connect=lambda _: Deferred())
+        for link, seconds in (("rpc", 5), ("wan", 15)):
+            connecting = self.network(link).connect("tcp:one:80", Factory.forProtocol(Protocol))
+            self.clock.advance(seconds - 1)
+            self.assertNoResult(connecting)
+            self.clock.advance(1)
+            self.failureResultOf(connecting, TimeoutError)
+
+    def test_earlyResultIsExplained(self):
+        self.transport.wrap_client = lambda *_: SimpleNamespace(connect=succeed)
+        connecting = self.network().connect("tcp:one:80", Factory.forProtocol(Protocol))
+        self.assertIn("before its protocol", self.failureResultOf(connecting, NoProtocol).getErrorMessage())
+
     def test_serviceIsPassedOn(self):
         tunnels = Tunnels()
         self.transport.prepare = lambda *_: tunnels
@@ -73,3 +96,29 @@ class EndpointTransportTests(SimulatedHosts, SynchronousTestCase):
         self.assertTrue(tunnels.running)
         service.stopService()
         self.assertFalse(tunnels.running)
+
+
+class TimingOut(EndpointTransport):
+    name, changes_bytes = "timeout", False
+
+    def wrap_client(self, endpoint, *arguments):
+        return endpoint.wrapped(lambda factory: TimeoutFactory(factory, 600))
+
+    wrap_server = wrap_client
+
+
+@slow
+class UnchangedBytesTests(contracts.TransportContract, TestCase):
+    make_provider = TimingOut
+
+    def test_mixedCluster(self):
+        """A server with the transport works with a client agent and another datacenter that lack it."""
+        transport = Wrapping()
+        transport.changes_bytes = False
+        cluster = MemoryCluster(1, 1, datacenters=("dc1", "dc2"), plugins=[transport])
+        cluster["server1"].configuration["transports"] = dict.fromkeys(self.links, transport.name)
+        with cluster:
+            cluster.advance(20)
+            self.assertEqual(cluster["client1"].ask("PUT", "/v1/kv/a?dc=dc2").status, 200)
+            self.assertEqual(cluster["dc2-client1"].ask("PUT", "/v1/kv/a?dc=dc1").status, 200)
+        self.assertTrue(transport.got)

@@ -9,6 +9,7 @@ from twisted.python.components import proxyForInterface
 from zope.interface import alsoProvides, implementer
 
 from txconsul.interfaces import INetwork, ISinglePortNetwork, ITransportProvider
+from txconsul.transports.endpoints import EndpointTransport
 from txconsul.transports.framing import FramedNetwork
 
 
@@ -67,6 +68,21 @@ class Wrapping:
         if options:
             raise ValueError("it has no options")
         return WrappedNetwork(below, self._wrapper)
+
+
+class Layered(EndpointTransport):
+    """Puts a wrapper around the protocols of both endpoints, or another one around those of the server."""
+
+    name = "layered"
+
+    def __init__(self, client=ProtocolWrapper, server=None, *, changes_bytes=True):
+        self._client, self._server, self.changes_bytes = client, server or client, changes_bytes
+
+    def wrap_client(self, endpoint, *_):
+        return endpoint.wrapped(type("Factory", (WrappingFactory,), {"protocol": self._client}))
+
+    def wrap_server(self, endpoint, *_):
+        return endpoint.wrapped(type("Factory", (WrappingFactory,), {"protocol": self._server}))
 
 
 class Encoded(ProtocolWrapper):

@@ -10,7 +10,7 @@ class INetwork(Interface):
     Code that uses an INetwork does not depend on which one it is. A connection delivers its bytes unchanged and in
     order, in any pieces, and then calls C{connectionLost} once. The C{transport} of its protocol has:
 
-      - C{write} and C{writeSequence}.
+      - C{write} and C{writeSequence}. Except for gossip, the data may be empty, which has no effect.
       - C{loseConnection}, which closes after all that was written, and sets C{disconnecting}.
       - C{abortConnection}, which closes without waiting for the other side.
       - C{getPeer} and C{getHost}. For TCP, their results have C{host} and C{port}.

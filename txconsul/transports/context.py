@@ -101,6 +101,7 @@ class AgentTLS(Protocol):
         """
         The settings for mutual TLS with other agents, whatever C{verify_incoming} and C{verify_outgoing} say.
         Certificates of mesh services and gateways are never accepted. Call this in C{network}, and keep the result.
+        Calls can use it only if all certificates are from files, since other agents fetch theirs with a call.
 
         @param peers: C{datacenter} accepts the servers and client agents of this datacenter, also those with
             C{auto_encrypt}. C{servers} accepts the servers of all datacenters. The names in certificates from files

@@ -22,11 +22,13 @@ from twisted.python.components import proxyForInterface
 from zope.interface import alsoProvides, implementer
 
 from txconsul.interfaces import INetwork, ISinglePortNetwork, ITransportProvider
+from txconsul.net.dial_errors import as_cancelled
 from txconsul.net.endpoints import NetworkClientEndpoint, NetworkServerEndpoint
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.transports.context import TransportContext
 from txconsul.transports.framing import FramedNetwork
+from txconsul.transports.framing.link import LAN_CONNECT_SECONDS, WAN_CONNECT_SECONDS
 from txconsul.transports.providers import refuse_unknown_options
 
 __all__ = ["EndpointTransport"]
@@ -36,13 +38,17 @@ __all__ = ["EndpointTransport"]
 class EndpointTransport:
     """
     Carries the links between agents over wrapped endpoints. A subclass has a C{name}, L{wrap_client} and
-    L{wrap_server}. Datagrams travel by C{FramedNetwork}, and the link C{wan} uses a single port.
+    L{wrap_server}. By default, datagrams travel by C{FramedNetwork}, and the link C{wan} uses a single port.
 
     @cvar option_names: the subclass's options. Others are refused, except C{max_connections} of C{FramedNetwork}.
+    @cvar changes_bytes: set it to False if the other side gets exactly the bytes that the agent writes. The transport
+        then has no C{FramedNetwork} and no single port, and datagrams pass unwrapped. So it talks to C{direct}, and can
+        also carry the link C{clients}.
     """
 
     name: str
     option_names: Collection[str] = ()
+    changes_bytes: bool = True
 
     def wrap_client(
         self,
@@ -77,14 +83,18 @@ class EndpointTransport:
 
     def network(self, options: Mapping[str, str], below: INetwork, context: TransportContext) -> INetwork:
         """See L{ITransportProvider}."""
-        if context.link == "clients":
+        if context.link == "clients" and self.changes_bytes:
             raise ValueError("it is for links between agents")
-        refuse_unknown_options(options, [*self.option_names, "max_connections"])
+        framing_options = ["max_connections"] if self.changes_bytes else []
+        refuse_unknown_options(options, [*self.option_names, *framing_options])
         wrapper = self.prepare(options, context, below.clock)
         if not (hasattr(wrapper, "wrap_client") and hasattr(wrapper, "wrap_server")):
             raise ValueError("the transport is broken: prepare must return an object with wrap_client and wrap_server")
         kind = _ServiceNetwork if IService.providedBy(wrapper) else _WrappedNetwork
-        network = FramedNetwork(kind(below, wrapper, options, context), context, options)
+        wrapped: INetwork = kind(below, wrapper, options, context, is_framed=self.changes_bytes)
+        if not self.changes_bytes:
+            return wrapped
+        network = FramedNetwork(wrapped, context, options)
         if (context.link, context.traffic) == ("wan", "gossip"):
             alsoProvides(network, ISinglePortNetwork)
         return network
@@ -93,14 +103,21 @@ class EndpointTransport:
 class _WrappedNetwork(proxyForInterface(INetwork, "_below")):  # type: ignore[misc]
     """Connects and listens through the endpoints that a plugin returns."""
 
-    def __init__(self, below: INetwork, wrapper: Any, options: Mapping[str, str], context: TransportContext) -> None:
+    def __init__(
+        self, below: INetwork, wrapper: Any, options: Mapping[str, str], context: TransportContext, *, is_framed: bool
+    ) -> None:
         self._below = below
         self._wrapper = wrapper
         self._arguments = options, context, below.clock
+        self._is_framed = is_framed
+        self._connect_seconds = WAN_CONNECT_SECONDS if context.link == "wan" else LAN_CONNECT_SECONDS
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         endpoint = NetworkClientEndpoint(self._below, description)
-        return maybeDeferred(lambda: self._wrapper.wrap_client(endpoint, *self._arguments).connect(factory))
+        connecting = maybeDeferred(lambda: self._wrapper.wrap_client(endpoint, *self._arguments).connect(factory))
+        if not self._is_framed:  # FramedNetwork has the same time limit
+            connecting.addErrback(as_cancelled).addTimeout(self._connect_seconds, self.clock)
+        return connecting
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         endpoint, building = NetworkServerEndpoint(self._below, description), _AlwaysBuilding(factory)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
+from twisted.protocols.policies import TimeoutProtocol
 from twisted.python.failure import Failure
 from twisted.web.http import HTTPChannel, HTTPFactory
 
@@ -41,7 +42,7 @@ class SimulatedHosts(_TestCase):
     @cached_property
     def wire(self) -> Wire:
         """The simulated network. C{wire.host(name, address)} adds a host, and returns its C{INetwork}."""
-        self.addCleanup(_cancel_web_timers, _web_timers())  # the hosts end with the test
+        self.addCleanup(_cancel_global_timers, _global_timers())  # the hosts end with the test
         return Wire(self.clock, Random(1))
 
     @cached_property
@@ -100,13 +101,14 @@ class SimulatedHosts(_TestCase):
         self.assertEqual(self._plugin_clock.getDelayedCalls(), [], "pending timers")
 
 
-def _web_timers() -> set[IDelayedCall]:
-    """Return the timers of twisted.web's servers in the global reactor, which a C{Site} uses by default."""
+def _global_timers() -> set[IDelayedCall]:
+    """Return the timers of each C{Site} and C{TimeoutFactory} in the global reactor, which they use by default."""
     reactor = sys.modules.get("twisted.internet.reactor")
     calls = [] if reactor is None else reactor.getDelayedCalls()
-    return {call for call in calls if isinstance(getattr(call.func, "__self__", None), HTTPFactory | HTTPChannel)}
+    owners = HTTPFactory, HTTPChannel, TimeoutProtocol
+    return {call for call in calls if isinstance(getattr(call.func, "__self__", None), owners)}
 
 
-def _cancel_web_timers(keep: set[IDelayedCall]) -> None:
-    for call in _web_timers() - keep:
+def _cancel_global_timers(keep: set[IDelayedCall]) -> None:
+    for call in _global_timers() - keep:
         call.cancel()

@@ -106,6 +106,21 @@ class StreamContract(SimulatedHosts):
             for address in (end.transport.getPeer(), end.transport.getHost()):
                 self.assertTrue(getattr(address, "host", "") and hasattr(address, "port"), f"no IP address: {address}")
 
+    async def test_emptyWrite(self) -> None:
+        """An empty write neither ends a connection nor changes its data. Gossip makes no such writes."""
+        what = 'data must arrive after write(b""), which agents call. Let write and writeSequence skip empty data'
+        for sender, receiver in await self._pairs(with_flow_control=True):
+            sender.transport.write(b"")
+            sender.transport.writeSequence([b"", b"first"])
+            await self._expect(receiver, b"first", what)
+            sender.transport.write(b"second")
+            await self._expect(receiver, b"firstsecond", what)
+
+    async def _expect(self, end: Collector, data: bytes, what: str) -> None:
+        """Wait until one end has received exactly this data. Fail as soon as that is impossible."""
+        await self._until(lambda: end.ended.called or end.data == data or not data.startswith(end.data), what)
+        self.assertTrue(end.data == data, what)
+
     async def test_loseConnection(self) -> None:
         """All that was written before C{loseConnection} arrives, and then both sides get C{connectionLost}."""
         data = payload(300_000)

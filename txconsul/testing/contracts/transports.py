@@ -39,7 +39,9 @@ from txconsul.testing.free_ports import LOOPBACK, FreePorts
 from txconsul.testing.memory_agent import MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 from txconsul.transports.context import Link, Traffic, TransportContext
+from txconsul.transports.endpoints import EndpointTransport
 
+_Use = tuple[Link, Traffic]
 _TRAFFIC: Mapping[Link, Sequence[Traffic]] = {
     "lan": ["gossip"],
     "rpc": ["calls"],
@@ -53,6 +55,11 @@ _TWO_WAYS = (
     "A transport that changes the bytes on wan has two ways: its network for WAN gossip provides ISinglePortNetwork, or"
     " it is set on the link rpc as well (add rpc to links)"
 )
+_NO_CERTIFICATE = (
+    "calls must work for an agent without a certificate, since invitations, auto_encrypt and auto_config fetch it with"
+    " a call. If the transport is only for certificates from files, set needs_certificate_files = True in this test"
+)
+_SAME_BYTES = "with changes_bytes = False, a transport must talk to direct. If it cannot, set changes_bytes = True"
 
 
 def _server_settings(directory: Path, node_name: str, datacenter: str) -> dict[str, Any]:
@@ -93,6 +100,13 @@ def server_context(directory: Path, node_name: str, datacenter: str, link: Link,
         tls=InternalTLS(load(agent_flags([]), defaults=keys)),
         metrics=Metrics(),
     )
+
+
+def invited_context(directory: Path, context: TransportContext) -> TransportContext:
+    """Return a context as it is before the agent has redeemed its invitation. Only on C{wan} it is a server's."""
+    keys = {"server": True, "node_name": context.node_name, "bind_addr": LOOPBACK, "data_dir": str(directory)}
+    tls = InternalTLS(load(agent_flags(["-secure"]), defaults=keys))
+    return replace(context, tls=tls, is_server=context.link == "wan")
 
 
 class _Packets(DatagramProtocol):
@@ -145,13 +159,16 @@ class TransportContract(StreamContract):
 
     @ivar options: valid options.
     @ivar bad_options: options that must be refused.
-    @ivar links: those on which the transport is set, all at once. Without C{wan}, there is one datacenter.
+    @ivar links: those on which the transport is set, all at once. Without C{wan}, there is one datacenter. The
+        default is all links, but without C{clients} for an C{EndpointTransport} that changes the bytes.
+    @ivar needs_certificate_files: set it if the transport is only for agents whose certificates are from files.
     @ivar reactor: set it to the global reactor if the transport opens sockets itself. The tests then run on loopback.
     """
 
     options: Mapping[str, str] = {}
     bad_options: Sequence[Mapping[str, str]] = ()
     links: Sequence[Link] = ("lan", "rpc", "wan", "clients")
+    needs_certificate_files = False
     reactor: IReactor | None = None
     timeout = PATIENCE_SECONDS
     _plugin_hosts = ("node1", "node2")
@@ -162,12 +179,18 @@ class TransportContract(StreamContract):
 
     # ---- the two ends ----
 
+    @cached_property
+    def _links(self) -> Sequence[Link]:
+        provider = self.make_provider() if self.links is TransportContract.links else None
+        is_framed = isinstance(provider, EndpointTransport) and provider.changes_bytes
+        return ("lan", "rpc", "wan") if is_framed else self.links
+
     @property
     def _real_clock(self) -> IReactorTime | None:
         return self.reactor
 
     def _ways_to_connect(self, *, with_flow_control: bool) -> list[Connect]:
-        async def connect(use: tuple[Link, Traffic], factory: Factory) -> Collector:
+        async def connect(use: _Use, factory: Factory) -> Collector:
             caller, callee = await self._open_link(*use, factory)
             return await self._connect(caller, callee)
 
@@ -221,15 +244,15 @@ class TransportContract(StreamContract):
         context = replace(self._contexts[side, datacenter], link=link, traffic=traffic, metrics=Metrics())
         return replace(context, advertised=(self._hosts[side][1], port)) if traffic == "gossip" else context
 
-    def _uses(self) -> list[tuple[Link, Traffic]]:
-        return [(link, traffic) for link in self.links for traffic in _TRAFFIC[link]]
+    def _uses(self) -> list[_Use]:
+        return [(link, traffic) for link in self._links for traffic in _TRAFFIC[link]]
 
-    def _receiver_of_wan_calls(self) -> tuple[Link, Traffic] | None:
+    def _receiver_of_wan_calls(self) -> _Use | None:
         """Return the network at which the calls of another datacenter arrive; None for the default one."""
         gossip = self.make_provider().network(dict(self.options), self._hosts[0][0], self._context(0, "wan", "gossip"))
         if ISinglePortNetwork.providedBy(gossip):
             return "wan", "gossip"
-        return ("rpc", "calls") if "rpc" in self.links else None
+        return ("rpc", "calls") if "rpc" in self._links else None
 
     async def _check_wan_calls(self) -> None:
         """Fail with advice if calls arrive on the default network, and cannot be understood there."""
@@ -249,7 +272,7 @@ class TransportContract(StreamContract):
             await self._end(client, server)
             await self._close(callee)
 
-    async def _new_end(self, side: int, use: tuple[Link, Traffic] | None, datacenter: str) -> _End:
+    async def _new_end(self, side: int, use: _Use | None, datacenter: str) -> _End:
         """Make and start one side of a link. @param use: None for the default network."""
         (network, host), port = self._hosts[side], next(self._ports)
         if use is not None:
@@ -263,7 +286,7 @@ class TransportContract(StreamContract):
 
     async def _open_link(self, link: Link, traffic: Traffic, factory: Factory = _ECHO) -> tuple[_End, _End]:
         """Return the side that connects, and the side that accepts."""
-        receiver: tuple[Link, Traffic] | None = (link, traffic)
+        receiver: _Use | None = (link, traffic)
         if receiver == ("wan", "calls"):
             await self._check_wan_calls()
             receiver = self._receiver_of_wan_calls()
@@ -331,6 +354,49 @@ class TransportContract(StreamContract):
         """A connection carries data unchanged in both directions, and ends after the last byte."""
         for use in self._uses():
             await self._echo(*await self._open_link(*use), payload(300_000))
+
+    async def test_callerWithoutCertificate(self) -> None:
+        """An invited agent can make calls, although it has no certificate and no CA yet."""
+        for link, traffic in self._uses():
+            if traffic == "calls" and not self.needs_certificate_files:
+                _, callee = await self._open_link(link, traffic)
+                context = self._context(0, link, traffic)
+                self._contexts[0, "dc1"] = invited_context(self._directory, context)
+                try:
+                    await self._echo(await self._new_end(0, (link, traffic), "dc1"), callee, b"data")
+                except Exception as error:
+                    self.fail(f"{link}: {_NO_CERTIFICATE}: {error!r}")
+                self._contexts[0, "dc1"] = context
+
+    async def test_unchangedBytes(self) -> None:
+        """A transport with C{changes_bytes = False} connects to the default network, and accepts its connections."""
+        if getattr(self.make_provider(), "changes_bytes", True):
+            return
+        for use in self._uses():
+            try:
+                if use[0] != "clients":
+                    await self._compare_bytes(use, None)
+                if use != ("wan", "calls"):
+                    await self._compare_bytes(None, use)
+            except Exception as error:
+                self.fail(f"{use[0]}: {_SAME_BYTES}: {error!r}")
+
+    async def _compare_bytes(self, calling: _Use | None, accepting: _Use | None) -> None:
+        """Check each direction of a connection by itself, since an echo would undo an encoding."""
+        caller, callee = await self._new_end(0, calling, "dc1"), await self._new_end(1, accepting, "dc1")
+        client, server, data = Collector(), Collector(), payload(300_000)
+        self.addCleanup(lambda: Deferred.fromCoroutine(self._end(client, server)))
+        await self._listen(callee, factory_for(lambda: server))
+        protocol = await self._result(self._dial(caller, *callee.address, client), "connect")
+        self.assertIs(protocol, client, "connect must return the protocol of the given factory")
+        for sender, receiver in ((client, server), (server, client)):
+            sender.transport.write(data)
+            sender.transport.writeSequence([b"e", b"nd"])
+            await self._expect(receiver, data + b"end", "the bytes must arrive unchanged")
+        wrapped, plain = (client, server) if calling else (server, client)
+        wrapped.transport.loseConnection()
+        received = await self._result(plain.ended, "the connection ends")
+        self.assertTrue(received == data + b"end", "loseConnection must add no bytes")
 
     async def test_closedPort(self) -> None:
         """A connection to a closed port fails, or ends without data."""
@@ -436,7 +502,7 @@ class TransportContract(StreamContract):
         provider = self.make_provider()
         choice = " ".join([provider.name, *(f"{key}={json.dumps(value)}" for key, value in self.options.items())])
         agents, ports = [], []
-        datacenters = ("dc1", "dc2") if "wan" in self.links else ("dc1",)
+        datacenters = ("dc1", "dc2") if "wan" in self._links else ("dc1",)
         for number, datacenter in enumerate((*datacenters, "dc1")):
             host, is_server = LOOPBACK if self.reactor else f"10.0.0.{number + 1}", number < len(datacenters)
             ports.append({name: next(self._ports) for name in ("http", "server", "serf_lan", "serf_wan")})
@@ -452,14 +518,14 @@ class TransportContract(StreamContract):
                 "retry_join": [] if is_server else [f"{first}:{ports[0]['serf_lan']}"],
                 "retry_join_wan": [f"{first}:{ports[0]['serf_wan']}"] if datacenter == "dc2" else [],
                 "leave_on_terminate": False,
-                "transports": {link: choice for link in self.links if is_server or link != "wan"},
+                "transports": {link: choice for link in self._links if is_server or link != "wan"},
             }
             agents.append(self._start_agent(keys, provider))
         network = DirectNetwork(self.reactor) if self.reactor else self.wire.host("user", "10.0.0.4")
         deadline = network.clock.seconds() + PATIENCE_SECONDS / 2
         for datacenter in datacenters:
             outcome: Any = None
-            hint = f". {_TWO_WAYS}" if datacenter == "dc2" and "rpc" not in self.links else ""
+            hint = f". {_TWO_WAYS}" if datacenter == "dc2" and "rpc" not in self._links else ""
             while getattr(outcome, "status", 0) != 200:
                 self.assertLess(network.clock.seconds(), deadline, f"no write reaches {datacenter}: {outcome}{hint}")
                 await self._sleep(0.1)
