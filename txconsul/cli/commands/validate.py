@@ -17,7 +17,8 @@ def run(call: Call) -> None:
 
       Reads configuration files and folders as an agent does when it starts, and
       shows the first error. Exit status 0 means that an agent can start with them.
-      Files, folders and users that are missing on this machine cause only warnings.
+      Files, folders, users and libraries that are missing on this machine cause
+      only warnings.
 
       Name all files of the agent together: one file may need the settings of
       another.
@@ -31,6 +32,7 @@ def run(call: Call) -> None:
         raise Failed("-config-format must be either 'hcl' or 'json")
     from twisted.internet.task import Clock
 
+    from txconsul.agent.lifecycle.missing_libraries import missing_libraries
     from txconsul.agent.lifecycle.startup_validation import load_and_validate
     from txconsul.configuration import ConfigurationError
     from txconsul.configuration.flags import AgentFlags
@@ -41,6 +43,6 @@ def run(call: Call) -> None:
         )
     if call.flags["quiet"]:
         return
-    for warning in configuration.warnings:
+    for warning in (*configuration.warnings, *missing_libraries(configuration)):
         call.print_error(warning)
     call.print("Configuration is valid!")
