@@ -32,6 +32,7 @@ x-server: &server
   command:
     - agent
     - -server
+    - -ui
     # A container that is replaced keeps its vote.
     - -hcl=autopilot { min_quorum = 3 }
     # Other containers get HTTPS. Plain HTTP stays on loopback.
@@ -45,6 +46,8 @@ x-server: &server
     test: [CMD, curl, --fail, --silent, "http://127.0.0.1:8500/readyz"]
     interval: 10s
     timeout: 8s
+    # A server may wait for its invitation, or load a large snapshot.
+    start_period: 5m
 
 services:
   txconsul-0:

@@ -89,6 +89,7 @@ spec:
           args:
             - agent
             - -server
+            - -ui
             # A pod that is replaced keeps its vote. Else the next one could be replaced before it has it again.
             - -hcl=autopilot { min_quorum = 3 }
             - -node=$(POD_NAME)

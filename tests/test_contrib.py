@@ -191,6 +191,11 @@ class ServerStartTests(SynchronousTestCase):
                     found.append(flags and [name for name in names if name in founds + joins])
                 self.assertEqual(found, expected, (command_of.__name__, invitation))
 
+    def test_ui(self) -> None:
+        """The servers serve the UI."""
+        for command_of in (pod_command, compose_command):
+            self.assertIn("-ui", self.start(command_of, "txconsul-0", "new-cluster"))
+
     def test_settings(self) -> None:
         """The agent accepts the flags. Servers find each other by name, and keep their votes when they are replaced."""
         names = [f"txconsul-{number}" for number in range(3)]
