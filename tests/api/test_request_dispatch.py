@@ -325,6 +325,19 @@ class BodyTests(SynchronousTestCase):
             (answer.status, answer.body), (413, b"Request body(9437184 bytes) too large, max size: 8388608 bytes")
         )
 
+    def test_snapshotWithOtherMethod(self) -> None:
+        """Only a PUT has the limit of archives, since the bodies of other methods stay in memory."""
+        bodies = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile)
+        for method in ("POST", "GET"):
+            self.assertEqual(bodies.take(self.request(method, "/v1/snapshot")), (8 << 20, None))
+
+    def test_escapedRoute(self) -> None:
+        """A route has the same limit if letters of its path are escaped."""
+        bodies = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile)
+        longest = "".join(char if char == "/" else f"%{ord(char):x}" for char in "/v1/txconsul/kv/a")
+        for target, limit in {"/v1/%6bv/a": 1000, longest: 1000, "/v1/%74xn?stale": 2000}.items():
+            self.assertEqual(bodies.take(self.request("PUT", target)), (limit, None))
+
     def test_sink(self) -> None:
         """A snapshot archive is written to a file."""
         bodies = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from copy import copy
 from functools import partial
 from typing import BinaryIO, Protocol
+from urllib.parse import unquote_to_bytes
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
@@ -31,6 +32,8 @@ _SETTINGS_PAGE = "https://developer.hashicorp.com/docs/agent/config/config-files
 _KV = b"/v1/kv/", b"/v1/txconsul/kv/"
 _TXN = b"/v1/txn"
 _SNAPSHOT = b"/v1/snapshot"
+#: More than the longest of these paths has if all its letters are escaped.
+_ROUTE_BYTES_MAX = 64
 
 
 def too_large(text: str, limit: int, default: int) -> TooLarge:
@@ -107,9 +110,9 @@ class Bodies:
             return self._settings.kv_max_value_size, None
         if path == _TXN:
             return self._settings.txn_max_req_len, None
-        if path == _SNAPSHOT:
+        if path == _SNAPSHOT and request.method == b"PUT":
             authorize = partial(self._authorize, copy(request))  # the request itself will refer to the spool
-            return ARCHIVE_BYTES_MAX, Spool(self._new_file(), authorize) if request.method == b"PUT" else None
+            return ARCHIVE_BYTES_MAX, Spool(self._new_file(), authorize)
         return min(self._settings.body_bytes_max or BODY_BYTES_MAX, BODY_BYTES_MAX), None
 
     def refusal_response(self, request: Request, reason: Exception) -> HTTPResponse:
@@ -136,4 +139,6 @@ class Bodies:
 
 
 def _path(request: Request) -> bytes:
-    return request.target.partition(b"?")[0]
+    """Return the start of a request's path. It is decoded, as it is for finding the route."""
+    path = request.target[:_ROUTE_BYTES_MAX].partition(b"?")[0]
+    return unquote_to_bytes(path) if b"%" in path else path
