@@ -24,7 +24,7 @@ from txconsul.api.actions import V
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.request_log import HIDDEN, redact_target, without_tokens
 from txconsul.api.request_resolver import CACHED_TARGET_BYTES_MAX
-from txconsul.api.request_target import BadQuery, RequestTarget, parse_query
+from txconsul.api.request_target import BadQuery, RequestTarget, TooManyParameters, parse_query
 from txconsul.api.route_definition import datacenter
 from txconsul.codec import json
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
@@ -154,7 +154,7 @@ class AuditLog:
         path, _, query = redact_target(target).encode("utf-8", "surrogateescape").partition(b"?")
         try:
             parameters = parse_query(target.partition(b"?")[2])
-        except BadQuery:
+        except (BadQuery, TooManyParameters):
             parameters = {}
         fields = {
             "operation": _decode(method),

@@ -115,6 +115,12 @@ class AuditTests(SynchronousTestCase):
         unknown = [event["auth"] for event in self.events(cluster) if event["request"].get("operation") == "GET"]
         self.assertIn({"error": "ACL not found"}, unknown)
 
+    def test_tooManyParameters(self) -> None:
+        """A request that is refused for the number of its parameters is recorded."""
+        cluster = self.start(acl=False)
+        cluster["server1"].ask("GET", "/v1/kv/a?" + "a&" * 1100)
+        self.assertEqual(self.outcomes(cluster), [(None, "400", "The query has more than 1024 parameters")])
+
     def test_starting(self) -> None:
         """A request that comes before the server knows any token waits, and its last event names the token."""
         cluster = self.start(servers=2, performance={"raft_multiplier": 1})
