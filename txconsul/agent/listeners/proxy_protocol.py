@@ -62,7 +62,7 @@ def parse_header(data: bytes) -> ProxyProtocolHeader | None:
     @raise ValueError: the data does not start with a valid header.
 
     >>> parse_header(b"PROXY TCP4 192.0.2.7 10.0.0.1 4711 8500\r\nGET")
-    Header(size=41, client=IPv4Address(type='TCP', host='192.0.2.7', port=4711))
+    ProxyProtocolHeader(size=41, client=IPv4Address(type='TCP', host='192.0.2.7', port=4711))
     """
     if data.startswith(_TEXT_START):
         return _parse_text(data)

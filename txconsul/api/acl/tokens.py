@@ -43,7 +43,6 @@ from txconsul.records.acl import requests as acl_requests
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.base import Record
 
-#: The context of requests whose token has no effect.
 _CLONE = "/clone"
 
 
