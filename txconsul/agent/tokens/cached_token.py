@@ -9,6 +9,7 @@ from txconsul.agent.tokens.stored_tokens import TokenPermissions
 from txconsul.door.authorizer import TokenAuthorizer
 from txconsul.language.go.time import unpack_time
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken, expires
+from txconsul.state.db.uuid_keys import digits
 
 
 class OriginalToken(NamedTuple):
@@ -27,8 +28,9 @@ class OriginalToken(NamedTuple):
     def permissions(self, datacenter: str) -> TokenPermissions:
         """What it may do in a datacenter."""
         token = self.token
-        roles, policies = {row.id: row for row in self.roles}, {row.id: row for row in self.policies}
-        effective = [(row.name, row.rules) for row in policies_of(token, roles.get, policies.get, datacenter)]
+        roles, policies = {digits(row.id): row for row in self.roles}, {digits(row.id): row for row in self.policies}
+        linked = policies_of(token, lambda id: roles.get(digits(id)), lambda id: policies.get(digits(id)), datacenter)
+        effective = [(row.name, row.rules) for row in linked]
         expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
         return TokenPermissions(token.accessor_id, token.description, tuple(effective), expires_at)
 

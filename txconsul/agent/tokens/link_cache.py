@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Generic, TypeVar
+from uuid import UUID
 
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.memory_size import memory_size
 from txconsul.sized_cache import Budget, SizedCache
+from txconsul.state.db.uuid_keys import digits
 
 R = TypeVar("R", ACLPolicy, ACLRole)
 
 #: A reply is valid for at least this time, so that the requests that waited for it can use it.
 SECONDS_MIN = 1.0
+_UUID_DIGITS = re.compile("[0-9a-f]{32}")
 
 
 class LinkCache(Generic[R]):
@@ -50,15 +54,16 @@ class LinkCache(Generic[R]):
 
     def newest(self, ids: Iterable[str], copies: Iterable[R]) -> tuple[R, ...]:
         """Those with some IDs, without any request: the replicated ones, and copies in place of the others."""
-        by_id = {row.id: row for row in copies}
-        return sorted_by_id({id: self._replicated(id) or by_id.get(id) for id in ids})
+        by_id = {digits(row.id): row for row in copies}
+        return sorted_by_id({id: self._replicated(id) or by_id.get(digits(id)) for id in ids})
 
     def store(self, ids: Iterable[str], replies: Iterable[R], now: float) -> dict[str, R]:
         """Cache the reply to a request for some IDs, and return it by ID. Those that it lacks are cached as missing."""
-        rows = {row.id: row for row in replies}
+        rows = {digits(row.id): row for row in replies}
         for id in ids:
-            self._rows.put(id, (rows.get(id), now), memory_size((id, rows.get(id), now)))
-        return rows
+            row = rows.get(digits(id))
+            self._rows.put(id, (row, now), memory_size((id, row, now)))
+        return {row.id: row for row in rows.values()}
 
 
 def role_ids_of(token: ACLToken) -> list[str]:
@@ -67,9 +72,10 @@ def role_ids_of(token: ACLToken) -> list[str]:
 
 
 def policy_ids_of(token: ACLToken, roles: Iterable[ACLRole]) -> list[str]:
-    """The IDs of the policies of a token and its roles."""
+    """The IDs of the policies of a token and its roles. Servers return a policy only for the usual form of its ID."""
     holders: list[ACLToken | ACLRole] = [token, *roles]
-    return [link.id for holder in holders for link in holder.policies or ()]
+    ids = [link.id for holder in holders for link in holder.policies or ()]
+    return [str(UUID(id)) if _UUID_DIGITS.fullmatch(digits(id)) else id for id in ids]
 
 
 def sorted_by_id(rows: Mapping[str, R | None]) -> tuple[R, ...]:

@@ -203,6 +203,9 @@ class RemoteTokenResolver:
             return ALLOW_ALL
         cached = self._cache.get(token)
         if cached is not None and cached.expires_at is not None and cached.expires_at <= self._wall_ns():
+            if now >= cached.until:  # a new token may have its secret by now. The refusal waits for no server.
+                self._put(token, cached._replace(until=self._until(self._settings.token_ttl)))
+                Deferred.fromCoroutine(self.refresh(token))
             raise ACLNotFound()
         if cached is not None and now < cached.until and cached.policy_version == self._policy_version:
             self._hits.count += 1
@@ -371,8 +374,8 @@ class RemoteTokenResolver:
                 self._cache.pop(secret)
 
     async def token_changed(self, accessor: str) -> None:
-        accessor = accessor.lower()
-        for secret in [secret for secret, cached in self._cache.items() if cached.authorizer.accessor == accessor]:
+        key = digits(accessor)
+        for secret in [secret for secret, cached in self._cache.items() if digits(cached.authorizer.accessor) == key]:
             others = None if self._shared is None else self._shared.refresh(secret)
             await self.refresh(secret)
             if others is not None:

@@ -1,0 +1,62 @@
+"""Agents that request a token from the primary datacenter decide as its servers do."""
+
+from __future__ import annotations
+
+from tests import slow
+from tests.agent.streaming.watching import ACL, ROOT, StreamsTestCase
+
+ID = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee"
+
+
+@slow
+class SamePermissionsTests(StreamsTestCase):
+    """Two datacenters without replication, each with a server and a client agent."""
+
+    def setUp(self) -> None:
+        self.start(datacenters=("dc1", "dc2"), primary_datacenter="dc1", acl=ACL)
+        self.allow = {"ID": self.create("policy", Name="allow", Rules='agent_prefix "" { policy = "read" }')}
+
+    def create(self, kind: str, **body: object) -> str:
+        """Create an object, and return its ID, or the secret of a token."""
+        return str(self.put(f"acl/{kind}", body).json()["SecretID" if kind == "token" else "ID"])
+
+    def statuses(self, secret: str, path: str = "agent/self") -> set[int]:
+        """Return the statuses with which the agents respond."""
+        headers = {"X-Consul-Token": secret}
+        return {agent.ask("GET", f"/v1/{path}", headers=headers).status for agent in self.cluster.agents.values()}
+
+    def test_spellingOfLinks(self) -> None:
+        """A policy counts however the links to it and to its role spell the IDs."""
+        deny = self.create("policy", Name="deny", Rules='agent_prefix "" { policy = "deny" }')
+        for number, spell in enumerate((str.upper, lambda id: id.replace("-", "") + "----")):
+            links = [{"ID": spell(deny)}]
+            role = self.create("role", Name=f"role{number}", Policies=links)
+            for body in (
+                {"Policies": [self.allow, *links]},
+                {"Policies": [self.allow], "Roles": [{"ID": spell(role)}]},
+            ):
+                secret = self.create("token", **body)
+                self.assertEqual((self.statuses(secret), self.statuses(secret, "agent/services")), ({403}, {200}))
+
+    def test_secretOfExpiredToken(self) -> None:
+        """A new token works although an agent has cached an expired one with the same secret."""
+        self.create("token", SecretID=ID, ExpirationTTL="1m", Policies=[self.allow])
+        self.assertEqual(self.statuses(ID), {200})
+        self.cluster.advance(70)
+        self.create("token", SecretID=ID, Policies=[self.allow])
+        self.statuses(ID)  # they request it in the background
+        self.cluster.advance(1)
+        self.assertEqual(self.statuses(ID), {200})
+
+    def test_accessorInUpperCase(self) -> None:
+        """A token that is deleted through a secondary datacenter ends there at once."""
+        secret = self.create("token", AccessorID=ID.upper(), Policies=[self.allow])
+        self.assertEqual(self.statuses(secret, "catalog/nodes"), {200})
+        self.cluster["dc2-server1"].ask("DELETE", f"/v1/acl/token/{ID.upper()}", headers={"X-Consul-Token": ROOT})
+        self.assertEqual(self.statuses(secret, "catalog/nodes"), {403})
+
+    def test_roleKeepsIdentity(self) -> None:
+        """A role's service identity for one datacenter does not narrow the token's own, unlike in Consul."""
+        role = self.create("role", Name="web", ServiceIdentities=[{"ServiceName": "web", "Datacenters": ["dc3"]}])
+        secret = self.create("token", Roles=[{"ID": role}], ServiceIdentities=[{"ServiceName": "web"}])
+        self.assertEqual(self.statuses(secret, "discovery-chain/web"), {200})
