@@ -484,6 +484,8 @@ class Subscription:
                 group.selection.note_changes(changed)
             if instances.index < index or (instances.index == index and is_amended):
                 group.seen_by.clear()
+            elif not was_current:  # a query may have given the cache a later state, which a restore has undone
+                group.seen_by.discard(CACHE_SOURCE)
         if call is not self._call:
             return
         self._is_current = True
