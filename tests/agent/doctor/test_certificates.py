@@ -5,15 +5,17 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from cryptography import x509
-from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec.structs import replace
+from OpenSSL import crypto
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import CA, authority, certificate_pem
 from txconsul.agent.doctor.certificates import authorities_in_use, file_certificates, lifetime, mesh_certificates
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.connect.certificate_parsing import root_record, signing_key_id
+from txconsul.net.tls.certificates import Identity
 from txconsul.records.operator.doctor import AUTHORITY, MESH_INTERMEDIATE, MESH_ROOT
 
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -42,6 +44,24 @@ class AuthorityTests(SynchronousTestCase):
         chain = [certificate("agent", "middle", 2030), middle]
         self.assertEqual(authorities_in_use(chain, [self.new, self.old]), [middle, self.old])
         self.assertEqual(authorities_in_use([certificate("agent", "new", 2030)], [self.new, self.old]), [self.new])
+
+    def trusted_with(self, encoded_name: bytes) -> list[x509.Certificate]:
+        """Return the authorities of a file that has the new one, and the old one with another name."""
+        encoded = [one.public_bytes(serialization.Encoding.DER) for one in (self.new, self.old)]
+        renamed = [one.replace(b"\x0c\x03old", encoded_name) for one in encoded]
+        trusted = tuple(crypto.load_certificate(crypto.FILETYPE_ASN1, one) for one in renamed)
+        return Identity(trusted=trusted).parsed_authorities()
+
+    def test_unreadableName(self) -> None:
+        """An authority whose name only OpenSSL can read does not hide the others."""
+        for name in (b"\x14\x03\xf6ld", b"\x13\x03R&D"):  # Latin-1 in a T61String, and "&" in a PrintableString
+            found = authorities_in_use([certificate("agent", "new", 2030)], self.trusted_with(name))
+            self.assertEqual(found, [self.new])
+
+    def test_unreadableIssuer(self) -> None:
+        """The end of an issuer with such a name is still watched."""
+        own = self.trusted_with(b"\x14\x03\xf6ld")[1:]
+        self.assertTrue(authorities_in_use(own, own) == own)
 
     def test_renewed(self) -> None:
         """Of two with the same name, the one that ends later counts."""

@@ -84,12 +84,17 @@ def _by_end(certificates: Iterable[Certificate]) -> list[Certificate]:
 
 
 def _issuers(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
-    by_subject = {certificate.subject: certificate for certificate in _by_end([*chain[1:], *trusted])}
+    """Return the issuers of a chain, as far as their names can be decoded. OpenSSL also accepts other names."""
+    by_subject = {}
+    for certificate in _by_end([*chain[1:], *trusted]):
+        with suppress(ValueError):
+            by_subject[certificate.subject] = certificate
     issuers: list[Certificate] = []
-    issuer = by_subject.pop(chain[0].issuer, None) if chain else None
-    while issuer is not None:
-        issuers.append(issuer)
-        issuer = by_subject.pop(issuer.issuer, None)
+    with suppress(ValueError):
+        issuer = by_subject.pop(chain[0].issuer, None) if chain else None
+        while issuer is not None:
+            issuers.append(issuer)
+            issuer = by_subject.pop(issuer.issuer, None)
     return issuers
 
 

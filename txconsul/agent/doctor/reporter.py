@@ -500,7 +500,7 @@ class Reporter:
         """
         identity = self._tls.configured_identity
         chain = [] if self._configuration.tls.automatic else [entry.to_cryptography() for entry in identity.chain]
-        trusted = [entry.to_cryptography() for entry in identity.trusted]
+        trusted = identity.parsed_authorities()
         yield from file_certificates(chain, trusted, self._listener_certificates())
         # A secured agent renews its certificates by itself, so their expiry needs no operator.
         if self._configuration.is_secured:

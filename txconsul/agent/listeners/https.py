@@ -111,5 +111,5 @@ def _tls_options(
 def certificates_of(protocol: str, options: CertificateOptions) -> ListenerCertificates:
     """@param options: from this module."""
     own, verifies_clients = _FILES.get(options, (ANONYMOUS, False))
-    chain, trusted = ([entry.to_cryptography() for entry in entries] for entries in (own.chain, own.trusted))
+    chain, trusted = [entry.to_cryptography() for entry in own.chain], own.parsed_authorities()
     return ListenerCertificates(protocol, chain, trusted, verifies_clients)

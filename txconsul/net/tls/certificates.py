@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
 from cryptography import x509
@@ -41,6 +42,14 @@ class Identity(NamedTuple):
     key: PrivateKeyTypes | None = None
     trusted: tuple[crypto.X509, ...] = ()
     is_complete: bool = False
+
+    def parsed_authorities(self) -> list[x509.Certificate]:
+        """Return the authorities that the library cryptography can read. OpenSSL also accepts others."""
+        parsed = []
+        for authority in self.trusted:
+            with suppress(ValueError, x509.InvalidVersion):
+                parsed.append(authority.to_cryptography())
+        return parsed
 
     def load_into(self, context: SSL.Context) -> None:
         """Let the connections of a context present the certificate, if there is one."""
