@@ -48,6 +48,34 @@ class GossipInMemoryTests(SynchronousTestCase):
         """Return a node's view of the others."""
         return {one.name: one.status for one in pool.core.members}
 
+    def test_failingProbeCallback(self) -> None:
+        """An error of C{on_probed} is logged, and the node still follows its pool."""
+        first, second, _ = self.pools(1)
+        first.on_probed = lambda: 1 / 0
+        self.clock.advance(3)
+        self.successResultOf(second.stopService())
+        events: list[object] = []
+        first.on_event = events.append
+        self.clock.advance(30)
+        self.assertTrue(events)
+        self.assertTrue(self.flushLoggedErrors(ZeroDivisionError))
+
+    def test_tagsAfterLeave(self) -> None:
+        """A change of its tags does not bring back a node that has left."""
+        first, second, _ = self.pools(1)
+        second.leave()
+        self.clock.advance(5)
+        second.change_tags({"ring": "new"})
+        self.clock.advance(5)
+        self.assertIs(self.statuses(first)["b"], MemberStatus.LEFT)
+
+    def test_secondLeave(self) -> None:
+        """A node that has left ends a further leave at once."""
+        pool = self.pools(1)[0]
+        pool.leave()
+        self.clock.advance(15)
+        self.successResultOf(pool.leave())
+
     def test_partition(self) -> None:
         """A node that is cut off for minutes has failed, and is alive again after that."""
         pools = self.pools(1)

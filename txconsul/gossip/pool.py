@@ -15,7 +15,7 @@ from random import Random
 from typing import Any, TypeVar
 
 from twisted.application.service import Service
-from twisted.internet.defer import CancelledError, Deferred, DeferredList, inlineCallbacks
+from twisted.internet.defer import CancelledError, Deferred, DeferredList, inlineCallbacks, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -175,6 +175,7 @@ class GossipPool(Service):
         self._rejoin_pause: Deferred[None] | None = None
         self._key_queries = KeyQueries(self.do, self._keyring_file)
         self._left: list[Deferred[None]] = []
+        self._has_left = False
         self._broadcasts: dict[object, Deferred[None]] = {}
 
     # ---- running ----
@@ -365,6 +366,8 @@ class GossipPool(Service):
 
         @return: a Deferred that fires when the service can be stopped.
         """
+        if self._has_left:
+            return succeed(None)
         left: Deferred[None] = Deferred()
         self._left.append(left)
         self.do(lambda node, now: node.leave(now))
@@ -493,7 +496,10 @@ class GossipPool(Service):
 
     def _on_probed(self, probe: swim.Probed) -> None:
         self.on_measured("memberlist.probeNode", probe.seconds * 1000)
-        self.on_probed()
+        try:
+            self.on_probed()
+        except Exception:  # it would stop the driver, and so all gossip
+            self._problems.failure("Handling the end of a probe failed", Failure())
 
     def _on_snapshot_written(self, is_whole: bool, seconds: float) -> None:
         """Lines were appended to Serf's snapshot file, or it was written anew."""
@@ -545,6 +551,7 @@ class GossipPool(Service):
         self._protocol.turns.ended(ended.number)
 
     def _on_left(self, _: serf.Left) -> None:
+        self._has_left = True
         waiting, self._left = self._left, []
         for left in waiting:
             left.callback(None)

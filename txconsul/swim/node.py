@@ -198,10 +198,12 @@ class SwimNode:
 
     def change_meta(self, meta: bytes, now: float) -> None:
         """
-        Change this node's metadata.
+        Change this node's metadata, unless it has left: the announcement would make it a member again.
 
         @raise ValueError: it is too long.
         """
+        if self.is_leaving:
+            return
         self.membership.introduce(replace(self.me, meta=_validate_meta(meta)), now)
         self.schedule_gossip(now)
 
