@@ -41,9 +41,9 @@ class RetryJoinTests(SynchronousTestCase):
             return self.answer
         return succeed(self.answer) if self.answer else fail(CannotJoin("nobody"))
 
-    def start(self, *addresses: str, retries_max: int = 0) -> RetryJoin:
+    def start(self, *addresses: str, retries_max: int = 0, interval: float = 30.0) -> RetryJoin:
         """Start the service."""
-        settings = JoinSettings(pool="LAN", addresses=addresses, interval=30.0, retries_max=retries_max)
+        settings = JoinSettings(pool="LAN", addresses=addresses, interval=interval, retries_max=retries_max)
         service = RetryJoin(
             settings,
             self.find,
@@ -74,6 +74,14 @@ class RetryJoinTests(SynchronousTestCase):
         self.lost, self.answer = False, 1
         self.clock.pump([30.0] * 5)
         self.assertEqual(len(self.tried), 7)
+
+    def test_noInterval(self) -> None:
+        """An interval of zero or less counts as a second, before and after the join."""
+        for interval in (0.0, -1.0):
+            for answer in (0, 1):
+                self.answer = answer
+                self.start("10.0.0.1", interval=interval)
+        self.assertEqual([call.getTime() for call in self.clock.getDelayedCalls()], [1.0] * 4)
 
     def test_nobody(self) -> None:
         """Without addresses, nothing happens."""

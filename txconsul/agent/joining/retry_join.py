@@ -94,6 +94,8 @@ class RetryJoin(Service):
             that responds is enough.
         @param is_found: returns whether this agent has the servers, whichever side has joined the other.
         """
+        if settings.interval <= 0:  # the check for lost servers would never pause
+            settings = msgspec.structs.replace(settings, interval=FIRST_PAUSE_SECONDS)
         self._settings = settings
         self._find = find
         self._join = join
