@@ -13,7 +13,9 @@ from functools import lru_cache
 from itertools import groupby
 from operator import attrgetter
 
-from txconsul.metrics.instruments import NO_QUANTILES, QUANTILES, format_labels
+from msgspec.structs import replace
+
+from txconsul.metrics.instruments import NO_QUANTILES, QUANTILES, Labels, format_labels
 from txconsul.metrics.metrics import Exposed
 
 CONTENT_TYPE = b"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
@@ -50,11 +52,24 @@ def render(exposed: Iterable[Exposed]) -> bytes:
     """Render the result of C{Agent.ExposedMetrics} as text. As in Consul, counters have no suffix C{_total}."""
     families: defaultdict[str, list[Exposed]] = defaultdict(list)
     for name, metrics in groupby(exposed, attrgetter("name")):
-        families[_valid_name(name)] += metrics
+        family = families[_valid_name(name)]
+        family += metrics
+        if family[0].name != name and family[0].kind == "counter":
+            family[:] = _sum_counters(family)
     lines: list[str] = []
     for name in sorted(families):
         _add_family(lines, name, families[name])
     return "".join(lines).encode("utf-8", "replace")
+
+
+def _sum_counters(family: list[Exposed]) -> list[Exposed]:
+    """Add up the counters with the same labels. Names of user events may differ only in punctuation."""
+    sums: dict[Labels, Exposed] = {}
+    for metric in family:
+        if metric.kind == "counter":
+            known = sums.get(metric.labels)
+            sums[metric.labels] = metric if known is None else replace(known, value=known.value + metric.value)
+    return [*sums.values()]
 
 
 @lru_cache(_NAMES_MAX)
