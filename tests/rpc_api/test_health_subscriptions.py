@@ -34,6 +34,7 @@ from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.rpc_api import service_versions, subscribe_events
 from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, LEADERLESS_SECONDS, HealthSubscriptions, Reset
 from txconsul.rpc_api.subscribe_events import MESSAGES, decode_request, encode_update, update_event
+from txconsul.steps import finish
 
 PATH = "/subscribe.StateChangeSubscription/Subscribe"
 
@@ -160,6 +161,15 @@ class SubscribingTests(SynchronousTestCase):
                     elif isinstance(event, str):
                         known.update([event.split(":")])
             self.assertEqual(known, {f"n{node}": str(port) for node, port in ports.items()})
+
+    def test_listedTwice(self) -> None:
+        """Exactly the missing instances are removed, although a proxy with the name of a gateway is listed twice."""
+        self.patch(service_versions, "STEP_ROWS", 1)
+        for before, after in (("abb", "bb"), ("ab", "bb"), ("abb", "ab"), ("aba", "a")):
+            version = service_versions.Version()
+            for index, nodes in enumerate((before, after), 1):
+                version = finish(version.with_instances(index, [*map(instance, nodes)], False))
+            self.assertEqual({node for node, _ in version.rows}, {*after})
 
     def test_shared(self) -> None:
         """All subscribers of a service share one watch, which ends with the last of them."""
