@@ -1,8 +1,8 @@
-"""Writes that are prepared in steps, and writes whose caller cancels."""
+"""Writes that are prepared in steps or repeated, and writes whose caller cancels."""
 
 from __future__ import annotations
 
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
@@ -30,6 +30,20 @@ class StepsTests(SynchronousTestCase):
             served.clock.advance(0)
             self.assertIs(self.successResultOf(done), True)
             self.assertIsNotNone(served.store.config_entries.get(ServiceConfigEntry.KIND, "web"))
+
+
+class TransferTests(SynchronousTestCase):
+    """Writes that a leader refuses while it tries to transfer its leadership."""
+
+    def test_sameLeader(self) -> None:
+        """Such a write is repeated although the leader does not change."""
+        served = Served()
+        patcher = self.patch(served.consensus, "propose", lambda data, record: fail(NoLeader()))
+        done = served.call("KVS.Apply", PUT)
+        patcher.restore()
+        served.clock.advance(1)
+        self.successResultOf(done)
+        self.assertEqual(len(served.consensus.proposed), 1)
 
 
 class CancelTests(SynchronousTestCase):

@@ -179,7 +179,7 @@ class _Write(msgspec.Struct, eq=False):
 
     def _on_failure(self, failure: Failure) -> object:
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
-            return self.writes.hold(self.endpoint, self.request, self.context, self.retry, None)
+            return self.writes.hold(self.endpoint, self.request, self.context, self.retry, failure)
         if self.endpoint.refusal and isinstance(failure.value, RequestRefused):
             raise InvalidRequest(f"{self.endpoint.refusal}: {failure.value}")
         return failure
