@@ -101,6 +101,30 @@ class _RoutingTestCase(EndpointTestCase):
         self.server.status = self.server.status._replace(**fields)
 
 
+class HeldQueryTests(_RoutingTestCase):
+    """A blocking query that had to wait for a leader before it was forwarded."""
+
+    def setUp(self):
+        super().setUp()
+        self.set_status(is_leader=False, leader_known=False)
+        self.response = self.ask(options=QueryOptions(min_query_index=1, max_query_time=60 * SECOND))
+        self.set_status(leader_known=True)
+        self.errors += [CallLost()] * 1000
+        self.door.leader_changed()
+        self.served.clock.pump([1] * 30)
+
+    def test_repeated(self):
+        """It is repeated for as long as it may wait."""
+        self.errors.clear()
+        self.door.leader_changed()
+        self.assertEqual(self.successResultOf(self.response).value, "forwarded")
+
+    def test_deadline(self):
+        """Further failures do not extend that time."""
+        self.served.clock.pump([1] * 45)
+        self.failureResultOf(self.response, CallLost)
+
+
 class TokenTests(_RoutingTestCase):
     """The token of a request."""
 

@@ -123,11 +123,11 @@ class Forwarding:
             failure.value, where, is_read(endpoint, request)
         ):
             return server.on_forwarded_error(failure, context)
-        if retry is None:
-            longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
+        longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
+        if retry is None or (longest and not retry.includes_wait):
             # It takes seconds to notice a silent server, and an election may only begin then.
             since = max(started + longest, self._seconds() if isinstance(failure.value, CallLost) else 0.0)
-            retry = Retry(since + server.hold_timeout, server.hold_timeout)
+            retry = Retry(since + server.hold_timeout, server.hold_timeout, includes_wait=True)
         if context.source == CACHE_SOURCE and options is not None:  # it may have missed a restore, so it must not wait
             request = replace(request, options=replace(options, min_query_index=0))
         return self._hold(endpoint, request, context, retry, failure)

@@ -62,11 +62,15 @@ class Retry:
 
     @ivar until: the deadline, in the clock's seconds.
     @ivar has_begun: a part of the write is applied, so overload does not refuse the rest.
+    @ivar includes_wait: the deadline includes the wait of a blocking query.
     """
 
-    __slots__ = ("_backoff", "_failures", "has_begun", "until")
+    __slots__ = ("_backoff", "_failures", "has_begun", "includes_wait", "until")
 
-    def __init__(self, until: float, hold_timeout: float, *, has_begun: bool = False) -> None:
+    def __init__(
+        self, until: float, hold_timeout: float, *, has_begun: bool = False, includes_wait: bool = False
+    ) -> None:
+        self.includes_wait = includes_wait
         self.has_begun = has_begun
         self.until = until
         self._backoff = Backoff(hold_timeout * FIRST_PAUSE_SHARE, inf, jitter=1.0)
