@@ -250,7 +250,7 @@ class NotReadyForConsistentReads(Unavailable):
 
 
 class NotYetWritten(NotReadyForConsistentReads):
-    """The leader of a new cluster has not written the requested object yet. The request is retried internally."""
+    """The leader has not finished a write that the request depends on. The request is retried internally."""
 
 
 class NotYetUpgraded(Unavailable):

@@ -231,6 +231,7 @@ class Served:
             expiry=None,
             timers=self.timers,
             servers_without=lambda feature: [],
+            unapplied=self.consensus.unapplied,
         )
         self.context = ServerContext(
             ask=lambda *call: self.door.call(*call),

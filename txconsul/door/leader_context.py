@@ -83,6 +83,7 @@ class LeaderContext:
     @ivar timers: the TTL timers of sessions.
     @ivar lock_delays: the state machine adds to them.
     @ivar pending: the writes that are not applied yet. They are only recorded while ACLs are enabled.
+    @ivar unapplied: returns the records of all proposals that are not applied yet; None during a restore.
     @ivar new_id: makes a random UUID.
     @ivar wall: the time of day, in ns since 1970.
     @ivar session_ttl_min: nanoseconds.
@@ -103,6 +104,7 @@ class LeaderContext:
     expiry: ExpirySupport
     timers: SessionTimers
     servers_without: Callable[[str], list[str]]
+    unapplied: Callable[[], list[object] | None]
     pending: PendingWrites = field(default_factory=PendingWrites, init=False)
     since: float = field(default=0.0, init=False)
     first_index: int = field(default=0, init=False)

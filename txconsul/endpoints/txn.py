@@ -115,7 +115,7 @@ def _validate_key_operation(store: Store, op: TxnKVOp, authorizer: Authorizer, l
     key = op.dir_ent.key
     if leader is None and op.verb in WRITE_VERBS:
         raise _InvalidOperation(_READ_ONLY)
-    if not check_verb(op.verb, op.dir_ent, authorizer, leader):
+    if not check_verb(store, op.verb, op.dir_ent, authorizer, leader):
         raise _InvalidOperation(f"failed to lock key {quote(key)} due to lock delay")
     # clients drop a leading slash from the names that they read and delete
     is_unreachable = op.verb in STORING_VERBS and key.startswith(b"/") and store.kv.get(key)[1] is None

@@ -12,6 +12,7 @@ from tests.providers.sample_plugins import Believing, account
 from txconsul.acl.token_uses import TokenUses
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.endpoints.acl import login, objects, oidc_metadata, redirects
+from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import ACLDisabled, LeadershipLost, NotYetUpgraded, NotYetWritten, PermissionDenied, Unavailable
 from txconsul.language.duration import MINUTE
@@ -21,6 +22,7 @@ from txconsul.records.acl.objects import (
     ACLAuthMethod,
     ACLAuthMethodBatchSetRequest,
     ACLBindingRule,
+    ACLBindingRuleBatchSetRequest,
     ACLLink,
     ACLNodeIdentity,
     ACLPolicy,
@@ -31,6 +33,7 @@ from txconsul.records.acl.objects import (
     ACLTemplatedPolicy,
     ACLTemplatedPolicyVariables,
     ACLToken,
+    ACLTokenBatchDeleteRequest,
     ACLTokenBatchSetRequest,
 )
 from txconsul.records.acl.requests import (
@@ -150,6 +153,27 @@ class TokenTests(_ACLTestCase):
         for cause, accessor in (("does not exist", UNKNOWN), ("from an auth method", GLOBAL), ("is expired", LOCAL)):
             self.assertRefused(cause, self.call, "ACL.TokenClone", acl_token=ACLToken(accessor_id=accessor))
         self.assertRefused("invalid UUID", self.call, "ACL.TokenDelete", token_id="1")
+
+    def test_cloned_identities(self):
+        """A clone keeps an identity whose name a new token could not have."""
+        nodes = (ACLNodeIdentity(node_name="a.b", datacenter="dc1"),)
+        self.served.token("s", 11, node_identities=nodes)
+        self.assertEqual(self.call("ACL.TokenClone", acl_token=ACLToken(accessor_id=GLOBAL)).node_identities, nodes)
+
+    def test_being_deleted(self):
+        """An update is refused only behind the deletion of the same token."""
+        self.served.token("s", 11)
+        self.served.consensus.waiting = [None, ACLTokenBatchDeleteRequest(token_ids=(GLOBAL,))]
+        self.write(accessor_id=an_id(1))
+        self.assertRefused("Cannot find token", self.write, accessor_id=GLOBAL)
+
+    def test_being_created(self):
+        """The IDs of a token are in use as soon as it is proposed."""
+        token = self.write(True, accessor_id=GLOBAL, secret_id=LOCAL)
+        self.served.consensus.waiting = [None, ACLTokenBatchSetRequest(tokens=(token,))]
+        self.write(True, secret_id=UNKNOWN)
+        for id in (GLOBAL, LOCAL):
+            self.assertRefused("already in use", self.write, True, secret_id=id)
 
     def test_shared(self):
         """A global or unknown token is changed only in the primary datacenter, while the servers agree on that."""
@@ -364,6 +388,50 @@ class LoginTests(_ACLTestCase):
     def bind(self, **fields):
         rule = ACLBindingRule(auth_method="m", bind_type="service", bind_name="a")
         return self.call("ACL.BindingRuleSet", binding_rule=replace(rule, **fields))
+
+    def bound(self, claim, **fields):
+        """Return what a stored rule gives to a login whose variable C{v} has a value."""
+        rule = ACLBindingRule(id=an_id(5), auth_method="m", **fields)
+        self.served.write(Command.ACL_BINDING_RULE_SET, ACLBindingRuleBatchSetRequest(binding_rules=(rule,)))
+        return apply_binding_rules(self.store, "m", SimpleNamespace(variables={"v": claim}), "dc1")
+
+    def test_rules_in_claim(self):
+        """A claim cannot end or escape the quoted name in the rules of a template."""
+        rule = {"bind_type": "templated-policy", "bind_name": "builtin/api-gateway"}
+        rule["bind_vars"] = ACLTemplatedPolicyVariables(name="${v}")
+        self.assertEqual(self.bound("a.b", **rule).templated_policies[0].template_variables.name, "a.b")
+        for claim in ('a"', "\\x61"):
+            self.assertRefused("quote or backslash", self.bound, claim, **rule)
+
+    def test_policy_with_slash(self):
+        """The name of a bound policy may have a slash from the rule, but not from a claim."""
+        self.served.write(Command.ACL_POLICY_SET, self.call("ACL.PolicySet", policy=ACLPolicy(name="team/a")))
+        self.assertEqual(len(self.bound("a", bind_type="policy", bind_name="team/${v}").policies), 1)
+        self.assertRefused("invalid bind name", self.bound, "team/a", bind_type="policy", bind_name="${v}")
+
+    def test_being_deleted(self):
+        """No update of a policy, role or binding rule is proposed behind its deletion."""
+        role = self.call("ACL.RoleSet", role=ACLRole(name="r"))
+        self.served.write(Command.ACL_ROLE_SET, role)
+        for kind, field, record in (
+            ("Policy", "policy", ACLPolicy(id=an_id(1), name="p")),
+            ("Role", "role", role.roles[0]),
+            ("BindingRule", "binding_rule", self.bind()),
+        ):
+            self.call(f"ACL.{kind}Set", **{field: record})
+            self.served.consensus.waiting.append(self.call(f"ACL.{kind}Delete", **{f"{field}_id": record.id}))
+            self.assertRefused("cannot find", self.call, f"ACL.{kind}Set", **{field: record})
+
+    def test_deleted_meanwhile(self):
+        """A rule stays deleted if its update was waiting for the auth method."""
+        id, empty_identity = self.bind().id, self.server.acl.methods.empty_identity
+
+        def delete_first(method):
+            self.served.write(Command.ACL_BINDING_RULE_DELETE, self.call("ACL.BindingRuleDelete", binding_rule_id=id))
+            return empty_identity(method)
+
+        self.server.acl.methods.empty_identity = delete_first
+        self.assertRefused("cannot find", self.bind, id=id)
 
     def log_in(self, **fields):
         return self.call("ACL.Login", **{"auth": ACLLoginParams(auth_method="m", bearer_token="a"), **fields})

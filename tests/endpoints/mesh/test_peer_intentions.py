@@ -3,7 +3,7 @@
 from tests.endpoints.acl.permitted import EndpointTestCase, permitted
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.method_registry import NoCommit
-from txconsul.errors import BadRequest, PermissionDenied
+from txconsul.errors import BadRequest, NotYetWritten, PermissionDenied
 from txconsul.records.command import Command
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -42,6 +42,24 @@ class StoredSourceTests(EndpointTestCase):
             self.served.write(Command.INTENTION, self.prepare(op, source))
             local, remote = self.store.intentions.of(source, "db"), self.store.intentions.of("web", "db", "east")
             self.assertEqual((local and local.action, remote.action), (action, "allow"))
+
+    def test_behind_deletion(self):
+        """A write waits for a deletion of the local source only if a peer's source follows that one."""
+        self.allow("web", "", "east")
+        self.served.consensus.waiting = [self.prepare("upsert")]
+        self.served.consensus.waiting = [self.prepare("delete", destination="DB")]
+        for op in ("upsert", "delete"):
+            self.assertRaises(NotYetWritten, self.prepare, op)
+        self.allow("web", "")
+        self.prepare("delete")
+
+    def test_behind_entry(self):
+        """A write waits for an entry of its destination that has a peer's source with its name."""
+        entry = ServiceIntentionsConfigEntry(name="DB", sources=(SourceIntention(name="web", peer="east"),))
+        self.served.consensus.waiting = [ConfigEntryRequest(op="upsert", entry=entry)]
+        self.assertRaises(NotYetWritten, self.prepare, "upsert")
+        self.prepare("upsert", source="api")
+        self.prepare("upsert", destination="api")
 
     def test_nothing_to_delete(self):
         """Without a local source, a deletion succeeds and changes nothing."""

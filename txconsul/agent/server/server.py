@@ -233,6 +233,7 @@ class ServerService(ReportingMultiService, Observer):
             expiry=expiry,
             timers=timers,
             servers_without=servers_without,
+            unapplied=self.consensus.unapplied,
         )
         self.autopilot = Autopilot(
             self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence

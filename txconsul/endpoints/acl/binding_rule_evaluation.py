@@ -109,6 +109,9 @@ def _templated_policy(rule: ACLBindingRule, variables: Mapping[str, str]) -> ACL
     problem = variable_problem(policy)
     if problem:
         raise _InvalidBinding(f"templated policy failed validation: {problem}")
+    name = bind_variables.name if bind_variables and template.named else ""
+    if '"' in name or "\\" in name:  # the name is put into the rules as it is, so a claim could add rules
+        raise _InvalidBinding(f"templated policy failed validation: {quote(name)} has a quote or backslash")
     return policy
 
 
@@ -147,7 +150,8 @@ def apply_binding_rules(store: Store, method: str, identity: LoginIdentity, data
             services.append(ACLServiceIdentity(service_name=_bind_name(rule, identity.variables, is_identity)))
         else:
             find = acl.role_by_name if kind == ROLE else acl.policy_by_name
-            record = find(name := _bind_name(rule, identity.variables, is_role))[1]
+            is_valid = _VALID[kind] if "/" in rule.bind_name else is_role  # a claim cannot add a slash
+            record = find(name := _bind_name(rule, identity.variables, is_valid))[1]
             if record is not None:
                 links[kind].append(ACLLink(id=record.id))
             else:

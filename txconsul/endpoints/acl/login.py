@@ -22,6 +22,7 @@ from txconsul.endpoints.acl.oidc_metadata import ensure_key
 from txconsul.endpoints.acl.redirects import require_tokens
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, fresh_token_id, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
+from txconsul.endpoints.unapplied_writes import is_being_deleted
 from txconsul.errors import InvalidRequest, NotYetUpgraded, PermissionDenied, ProviderFailed, TxconsulError, invalid_as
 from txconsul.language.duration import format_duration
 from txconsul.language.go.quote import quote
@@ -84,6 +85,9 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     if method is None:
         raise InvalidRequest(f"cannot find auth method with name {quote(rule.auth_method)}")
     validate_binding_rule(rule, await server.acl.methods.empty_identity(method))
+    is_gone = server.store.acl_logins.rule(rule.id)[1] is None or is_being_deleted(server.leader, rule.id)
+    if request.binding_rule.id and is_gone:
+        raise InvalidRequest(f"cannot find binding rule {rule.id}")
     command = ACLBindingRuleBatchSetRequest(binding_rules=(rule,))
     written: ACLBindingRule = (await propose(server, Command.ACL_BINDING_RULE_SET, command, "binding rule upsert"))[0]
     return written

@@ -18,6 +18,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, write
 from txconsul.endpoints.acl.redirects import require_acls
 from txconsul.endpoints.acl.validation import Find, failure_prefix, first_of, normalize_role, resolve_links
+from txconsul.endpoints.unapplied_writes import is_being_deleted
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.uuids import UUID_TEXT
@@ -34,7 +35,9 @@ if TYPE_CHECKING:
 R = TypeVar("R", ACLPolicy, ACLRole)
 
 
-def _find_existing(kind: str, requested: R, find: Callable[[str], tuple[int, R | None]], find_named: Find) -> R | None:
+def _find_existing(
+    kind: str, requested: R, find: Callable[[str], tuple[int, R | None]], find_named: Find, leader: LeaderContext
+) -> R | None:
     """
     The policy or role that a request changes; None if it creates one.
 
@@ -43,7 +46,7 @@ def _find_existing(kind: str, requested: R, find: Callable[[str], tuple[int, R |
     if requested.id and not UUID_TEXT.fullmatch(requested.id):
         raise InvalidRequest(f"{kind} ID invalid UUID")
     existing = find(requested.id)[1] if requested.id else None
-    if requested.id and existing is None:
+    if requested.id and (existing is None or is_being_deleted(leader, requested.id)):
         raise InvalidRequest(f"cannot find {kind.lower()} {requested.id}")
     if (existing is None or existing.name != requested.name) and find_named(requested.name)[1] is not None:
         raise InvalidRequest(f"Invalid {kind}: A {kind} with Name {quote(requested.name)} already exists")
@@ -80,7 +83,7 @@ def set_policy(
         raise InvalidRequest("Invalid Policy: no Name is set")
     check_policy_name(policy.name)
     acl = store.acl_policies
-    existing = _find_existing("Policy", policy, acl.policy, acl.policy_by_name)
+    existing = _find_existing("Policy", policy, acl.policy, acl.policy_by_name, leader)
     builtin = BUILTIN_POLICIES.get(policy.id)
     if builtin is not None and existing is not None:
         suffix = f"the builtin {builtin.name} policy is not permitted"
@@ -117,7 +120,7 @@ def set_role(
     if not is_role(role.name):
         raise InvalidRequest("Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
     acl = store.acl_policies
-    _find_existing("Role", role, acl.role, acl.role_by_name)
+    _find_existing("Role", role, acl.role, acl.role_by_name, leader)
     policies = resolve_links(role.policies, "policy", store.acl_policies.policy_by_name)
     role = normalize_role(replace(role, policies=policies))
     if not role.id:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from txconsul.door.token_resolver import ROOT_SECRETS
 from txconsul.endpoints.acl.validation import normalize_token, resolve_links
+from txconsul.endpoints.unapplied_writes import is_being_deleted, is_proposed_token
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.language.duration import MINUTE, format_duration
 from txconsul.language.go.quote import quote
@@ -50,12 +51,13 @@ def fresh_token_id(store: Store, leader: LeaderContext) -> str:
 
 
 def prepare_create(
-    token: ACLToken, store: Store, leader: LeaderContext, *, from_login: bool = False
+    token: ACLToken, store: Store, leader: LeaderContext, *, from_login: bool = False, original: ACLToken | None = None
 ) -> ACLTokenBatchSetRequest:
     """
     Validate and complete a new token, and return the command that stores it.
 
     @param from_login: a login may lack policies and roles that do not exist, but not all of them.
+    @param original: the token of which it is a clone.
     @raise InvalidRequest: the token is not valid.
     """
     if token.name and not from_login:
@@ -67,7 +69,7 @@ def prepare_create(
             raise InvalidRequest(f"Invalid Token: {name} - UUIDs with the prefix {quote(_RESERVED)} are reserved")
         if requested and not UUID_TEXT.fullmatch(requested):
             raise InvalidRequest(f"Invalid Token: {name} - not a valid UUID")
-        if requested and _is_known(requested, store):
+        if requested and (_is_known(requested, store) or is_proposed_token(leader, requested)):
             raise InvalidRequest(f"Invalid Token: {name} is already in use")
         ids[field] = requested or fresh_token_id(store, leader)
     now = leader.wall()
@@ -80,7 +82,7 @@ def prepare_create(
             if from_login
             else "AuthMethod field is disallowed outside of login"
         )
-    return _token_set_command(token, None, store, from_login)
+    return _token_set_command(token, original, store, from_login)
 
 
 def _expiration_time(token: ACLToken, now: int) -> bytes | None:
@@ -118,7 +120,7 @@ def prepare_update(token: ACLToken, store: Store, leader: LeaderContext) -> ACLT
     if token.secret_id in ROOT_SECRETS:
         raise PermissionDenied("Permission denied: Cannot modify root ACL")
     existing = store.acl_tokens.of(accessor)[1]
-    if existing is None or has_expired(existing, leader):
+    if existing is None or has_expired(existing, leader) or is_being_deleted(leader, accessor):
         raise InvalidRequest(f"Cannot find token {quote(accessor)}")
     if token.secret_id and not same_secret(existing.secret_id, token.secret_id):
         raise InvalidRequest("Changing a token's SecretID is not permitted")

@@ -315,7 +315,7 @@ async def clone_token(server: ServerContext, request: ACLTokenSetRequest, author
     description = request.acl_token.description or original.description
     name = request.acl_token.name or original.name
     copy = replace(original, accessor_id="", secret_id="", description=description, name=name)
-    command = prepare_create(copy, server.store, server.leader)
+    command = prepare_create(copy, server.store, server.leader, original=original)
     written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
     return written[0]
 

@@ -157,7 +157,7 @@ def normalize_token(token: ACLToken, existing: ACLToken | None) -> ACLToken:
     """
     Validate the identities and templated policies of a token, and remove duplicates.
 
-    @param existing: the token that it replaces. Its identities may stay, since agents get tokens for any node name.
+    @param existing: the token that it replaces or copies. Its identities may stay: agents get tokens for any node name.
     @raise InvalidRequest: one is not valid.
     """
     stored = () if existing is None else {*(existing.node_identities or ()), *(existing.service_identities or ())}

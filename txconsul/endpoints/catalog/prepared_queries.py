@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, read, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
+from txconsul.endpoints.unapplied_writes import is_being_deleted
 from txconsul.errors import InvalidRequest, NotFound, PermissionDenied, invalid_as
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.records.catalog.metadata_validation import check_metadata_filter
@@ -77,6 +78,8 @@ def apply(
     permissions.require_query(query)
     if request.op != "create":
         permissions.require_stored_query(_find_existing(store, query.id))
+    if request.op == "update" and is_being_deleted(leader, query.id):
+        raise InvalidRequest(f"Cannot modify non-existent prepared query: '{query.id}'")
     if request.op in ("create", "update"):
         with invalid_as("Invalid prepared query"):
             _validate_query(query)

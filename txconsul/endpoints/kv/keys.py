@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Rows, read, write
+from txconsul.endpoints.unapplied_writes import may_begin_lock_delay
 from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded, Unavailable
 from txconsul.language.duration import MILLISECOND
 from txconsul.language.go.quote import quote
@@ -129,7 +130,7 @@ def _cut_at_separator(names: list[bytes], length: int, separator: bytes) -> Step
     return [*unique]
 
 
-def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderContext | None) -> bool:
+def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderContext | None) -> bool:
     """
     Validate and authorize a KV operation before it is proposed, for single writes and for transactions.
 
@@ -151,7 +152,9 @@ def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderC
         authorizer.require("read", "key", entry.key)
     elif op not in _READ_VERBS:
         raise InvalidRequest(f"unknown KV operation: {op}")
-    return not (op == "lock" and leader is not None and leader.lock_delays.holds(entry.key, leader.now))
+    if op != "lock" or leader is None:
+        return True
+    return not (leader.lock_delays.holds(entry.key, leader.now) or may_begin_lock_delay(store, leader, entry))
 
 
 def has_dot_segments(key: bytes) -> bool:
@@ -176,7 +179,7 @@ def apply(store: Store, request: KVSRequest, authorizer: Authorizer, leader: Lea
     """Change a key. Returns true, or whether the condition held."""
     if request.op not in WRITE_VERBS:
         raise InvalidRequest(f"unknown KV operation: {request.op}")
-    if not check_verb(request.op, request.dir_ent, authorizer, leader):
+    if not check_verb(store, request.op, request.dir_ent, authorizer, leader):
         return NoCommit(False)
     return request if not request.token else replace(request, token="")
 

@@ -28,6 +28,7 @@ from txconsul.language.go.time import pack_time
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import check_meta
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
+from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.intentions import (
     ANY,
     DEFAULT_NAMESPACE,
@@ -120,21 +121,33 @@ def _prepare(
             raise InvalidRequest(f"Invalid Intention operation: {unknown}")
     if change is None:
         return NoCommit("")
-    _require_local_source(store, change)
+    _require_local_source(store, change, leader)
     return IntentionRequest(datacenter=request.datacenter, op=op, mutation=change)
 
 
-def _require_local_source(store: Store, change: IntentionMutation) -> None:
+def _peers_of_sources(entry: ServiceIntentionsConfigEntry, name: str) -> list[str]:
+    return [source.peer for source in filter(None, entry.sources or ()) if source.name == name]
+
+
+def _require_local_source(store: Store, change: IntentionMutation, leader: LeaderContext) -> None:
     """
     Refuse a write by name that would change a peer's source.
 
     Consul and txconsul apply it to the first source with that name. That must stay so, or their states would differ.
+
+    @raise NotYetWritten: a proposal may put a peer's source first.
     """
     entry, name = store.intentions.entry(change.destination.name), change.source.name
-    if entry is None:
-        return
-    peers = [source.peer for source in filter(None, entry.sources or ()) if source.name == name]
-    if peers and peers[0]:
+    peers, destination = [] if entry is None else _peers_of_sources(entry, name), change.destination.name.lower()
+    for command in leader.unapplied() or ():
+        match command:
+            case ConfigEntryRequest(entry=ServiceIntentionsConfigEntry() as new):
+                if new.name.lower() == destination and any(_peers_of_sources(new, name)):
+                    raise NotYetWritten()
+            case IntentionRequest(op="delete", mutation=IntentionMutation() as earlier):
+                if any(peers) and (earlier.destination.name.lower(), earlier.source.name) == (destination, name):
+                    raise NotYetWritten()
+    if entry is not None and peers and peers[0]:
         raise BadRequest(
             f"The first source named {quote(name)} belongs to the peer {quote(peers[0])}, and would be changed."
             f" Edit the service-intentions config entry {quote(entry.name)} instead, with config read and config write"

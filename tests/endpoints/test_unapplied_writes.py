@@ -1,0 +1,88 @@
+"""A write is validated together with the commands that will be applied before it."""
+
+from msgspec.structs import replace
+
+from tests.door.guarded import an_id
+from tests.endpoints.acl.permitted import EndpointTestCase
+from txconsul.door.method_registry import NoCommit
+from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
+from txconsul.records.catalog.prepared_queries import PreparedQuery, ServiceQuery
+from txconsul.records.command import Command
+from txconsul.records.health import HealthCheck
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnOp, TxnRequest, TxnServiceOp, TxnSessionOp
+
+
+def _endings(node, session, status="critical"):
+    """Return commands that can end a session on a node. The first two write a check."""
+    check = HealthCheck(node=node, check_id="c", status=status)
+    ops = (
+        TxnOp(check=TxnCheckOp(verb="set", check=check)),
+        TxnOp(check=TxnCheckOp(verb="delete", check=replace(check, status="passing"))),
+        TxnOp(node=TxnNodeOp(verb="delete", node=Node(node=node))),
+        TxnOp(service=TxnServiceOp(verb="delete-cas", node=node)),
+        TxnOp(session=TxnSessionOp(verb="delete", session=Session(id=session))),
+    )
+    return [
+        RegisterRequest(node=node, checks=(check,)),
+        *[TxnRequest(ops=(op,)) for op in ops],
+        DeregisterRequest(node=node),
+        SessionRequest(op="destroy", session=Session(id=session)),
+    ]
+
+
+class LockDelayTests(EndpointTestCase):
+    """A session on the node C{n} holds a key."""
+
+    def hold(self, delay):
+        session, entry = Session(id=an_id(1), node="n", lock_delay=delay), DirEntry(key=b"k", session=an_id(1))
+        self.served.write(Command.REGISTER, RegisterRequest(node="n", address="a"))
+        self.served.write(Command.SESSION, SessionRequest(op="create", session=session))
+        self.served.write(Command.KVS, KVSRequest(op="lock", dir_ent=entry))
+
+    def refusals(self, commands, session=2):
+        """Return whether a lock is refused after some commands, alone and in a transaction."""
+        self.served.consensus.waiting = commands
+        entry = DirEntry(key=b"k", session=an_id(session))
+        alone = self.call("KVS.Apply", op="lock", dir_ent=entry)
+        in_txn = self.call("Txn.Apply", ops=(TxnOp(kv=TxnKVOp(verb="lock", dir_ent=entry)),))
+        return isinstance(alone, NoCommit), isinstance(in_txn, NoCommit)
+
+    def test_ending(self):
+        """No lock is proposed behind a command that may end the holder's session."""
+        self.hold(1)
+        for command in _endings("N", an_id(1)):
+            self.assertEqual(self.refusals([command]), (True, True), command)
+
+    def test_harmless(self):
+        """Other nodes, other sessions and passing checks do not count."""
+        self.hold(1)
+        self.assertEqual(self.refusals(_endings("o", an_id(3)) + _endings("n", "", "passing")[:2]), (False, False))
+
+    def test_holder(self):
+        """The holder's own lock is proposed."""
+        self.hold(1)
+        self.assertEqual(self.refusals(_endings("n", an_id(1)), session=1), (False, False))
+
+    def test_no_delay(self):
+        """Without a lock delay, the lock is proposed."""
+        self.hold(0)
+        self.assertEqual(self.refusals(_endings("n", an_id(1))), (False, False))
+
+
+class QueryTests(EndpointTestCase):
+    """Prepared queries."""
+
+    def test_deleted(self):
+        """An update is refused only behind the deletion of the same query."""
+
+        def prepare(op, query):
+            return self.call("PreparedQuery.Apply", op=op, query=query)
+
+        one, other = (prepare("create", PreparedQuery(name=name, service=ServiceQuery(service="s"))) for name in "ab")
+        for command in (one, other):
+            self.served.write(Command.PREPARED_QUERY, command)
+        self.served.consensus.waiting = [prepare("delete", one.query), prepare("update", other.query)]
+        prepare("update", other.query)
+        self.assertRefused("non-existent", prepare, "update", one.query)
