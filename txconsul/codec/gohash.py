@@ -159,7 +159,7 @@ def _hash_record(record: Record, entry: bool = False) -> int:
         value = getattr(record, field.attribute)
         # most fields of most records have their defaults
         if value is not field.default and not (field.newer and field.is_empty(value)):
-            if type(value) is str or type(value) is int:
+            if (type(value) is str and len(value) <= _SHORT) or type(value) is int:
                 digest ^= usual ^ _scalar_hash(label, value, narrow)
             else:
                 digest ^= usual ^ _hash_pair(label, _hash_field(field, field.shape, value, narrow))
@@ -188,7 +188,7 @@ def _hash_field(field: Field, shape: Shape, value: Any, narrow: bool) -> int:
         return _hash_list(_hash_elements(field, shape, value or (), narrow))
     if shape.kind is Kind.MAP:
         items = (value or {}).items()
-        return _hash_map({_hash_str(key): _hash_field(field, shape.of, item, narrow) for key, item in items})
+        return _hash_map({value_hash(key): _hash_field(field, shape.of, item, narrow) for key, item in items})
     if shape.kind is Kind.RECORD:
         return _NOTHING if value is None else _hash_record(value)
     if field.time:
@@ -225,7 +225,7 @@ def value_hash(value: Any, narrow: bool = False) -> int:
     if isinstance(value, float):
         return _fnv(struct.pack("<f" if narrow and abs(value) < 3e38 else "<d", value))
     if isinstance(value, dict):
-        return _hash_map({_hash_str(str(key)): value_hash(item) for key, item in value.items()})
+        return _hash_map({value_hash(str(key)): value_hash(item) for key, item in value.items()})
     if isinstance(value, GoHash):
         return value.digest
     if isinstance(value, GoStruct):

@@ -41,6 +41,8 @@ _decoder = msgspec.json.Decoder()
 
 _UINT_MAX = 2**64 - 1
 _INT_MIN, _INT_MAX = -(2**63), 2**63 - 1
+#: The characters of a key in the path for errors, which is copied for each value below the key.
+_PATH_KEY_MAX = 200
 
 
 class BadJSON(BadRequest):
@@ -448,7 +450,10 @@ def _decode_value(field: Field, shape: Shape, value: object, where: str, options
         return tuple([_decode_value(field, shape.of, item, where, options) for item in value])
     if not isinstance(value, dict):
         raise _wrong_type_error(value, where, "map")
-    return {name: _decode_value(field, shape.of, item, f"{where}.{name}", options) for name, item in value.items()}
+    return {
+        name: _decode_value(field, shape.of, item, f"{where}.{name[:_PATH_KEY_MAX]}", options)
+        for name, item in value.items()
+    }
 
 
 def _decode_untyped(value: object, where: str) -> object:
@@ -461,7 +466,7 @@ def _decode_untyped(value: object, where: str) -> object:
     if type(value) is list:
         return [_decode_untyped(item, where) for item in value]
     if type(value) is dict:
-        return {name: _decode_untyped(item, f"{where}.{name}") for name, item in value.items()}
+        return {name: _decode_untyped(item, f"{where}.{name[:_PATH_KEY_MAX]}") for name, item in value.items()}
     return value
 
 

@@ -274,7 +274,7 @@ class _Reader:
                 self.errors.append(f"'{where}' expected a map, got '{go_kind(part)}'")
                 continue
             for name, value in part.items():
-                decoded[name] = yield from self.element(field, shape, value, f"{where}[{name}]")
+                decoded[name] = yield from self.element(field, shape, value, f"{where}[{name[:_BRIEF]}]")
         return decoded
 
     def scalar(self, field: Field, expected: type, raw: Any, where: str) -> object:
@@ -422,7 +422,7 @@ def _unwrap_nested_blocks(raw: object) -> object:
     return raw
 
 
-#: The number of characters of a wrong value in an error.
+#: The number of characters of a wrong value in an error, and of a key in the path of each value below it.
 _BRIEF = 200
 
 

@@ -7,7 +7,7 @@ A new kind needs a row in L{KINDS}, and a record such as this::
         KIND: ClassVar[str] = "example"
         READ: ClassVar[str] = ""  # which permission reads it, and WRITE, which one changes it
 
-        def normalized(self) -> ExampleConfigEntry: ...  # with defaults, as it is stored
+        def normalize(self) -> ExampleConfigEntry: ...  # with defaults, as it is stored
         def validate(self) -> None: ...  # raises InvalidRequest
 
 The HTTP API, the command line, RPC, the log, snapshots, and reading JSON and HCL follow from the record. If the entry

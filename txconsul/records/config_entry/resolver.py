@@ -22,6 +22,7 @@ from txconsul.records.config_entry.locality import (
     check_failover_policy,
     check_locality,
 )
+from txconsul.steps import Steps, finish
 
 _SUBSET = re.compile(r"[a-z0-9](?:[a-z0-9-]*[a-z0-9])?")
 _SUBSET_BYTES_MAX = 63
@@ -102,11 +103,16 @@ class ServiceResolverConfigEntry(ConfigEntry, frozen=True):
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid; only the first problem is reported."""
+        finish(self.validate_in_steps())
+
+    def validate_in_steps(self) -> Steps[None]:
+        """Validate the entry in steps, because parsing a filter may take many milliseconds."""
         if not self.name:
             raise InvalidRequest("Name is required")
         super().validate()
         for name, chosen in (self.subsets or {}).items():
             _check_subset(name, chosen.filter)
+            yield
         if self.default_subset and not self.has_subset(self.default_subset):
             raise InvalidRequest(f"DefaultSubset {quote(self.default_subset)} is not a valid subset")
         check_locality(self.prioritize_by_locality)
@@ -182,11 +188,11 @@ class ServiceResolverConfigEntry(ConfigEntry, frozen=True):
         refuse_if(
             (target.peer and target.service_subset, f"{where}Peer cannot be set with ServiceSubset"),
             (target.peer and target.datacenter, f"{where}Peer cannot be set with Datacenter"),
-            (
-                self._lacks_subset(target),
-                f"{where}ServiceSubset {quote(target.service_subset)} is not a valid subset of {quote(self.name)}",
-            ),
         )
+        if self._lacks_subset(target):
+            raise InvalidRequest(
+                f"{where}ServiceSubset {quote(target.service_subset)} is not a valid subset of {quote(self.name)}"
+            )
 
     def _lacks_subset(self, to: ServiceResolverFailover | ServiceResolverFailoverTarget) -> bool:
         """Whether requests would go to a subset of this service that does not exist."""

@@ -12,7 +12,7 @@ import re
 from txconsul.xds.errors import BadSetting, parsed
 
 _CONSTRAINT = re.compile(
-    r"\s*(!=|>=|<=|~>|[=><]|)\s*v?([0-9]+(?:\.[0-9]+)*)([-~.0-9A-Za-z]*)(?:\+[-+~.0-9A-Za-z]*)?\s*"
+    r"\s*+(!=|>=|<=|~>|[=><]|)\s*v?((?>[0-9]+(?:\.[0-9]+)*))([-~.0-9A-Za-z]*)(?:\+[-+~.0-9A-Za-z]*)?\s*"
 )
 _COMPARISONS = {
     "": operator.eq,

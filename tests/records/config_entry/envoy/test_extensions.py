@@ -47,6 +47,10 @@ class ExtensionTests(SynchronousTestCase):
             ],
         )
 
+    def test_unusedStatus(self) -> None:
+        """Envoy has no status 306."""
+        self.assertIn("306 is not supported", problems("ext-authz", {"Config": {"StatusOnError": 306}}))
+
     def test_lambda(self) -> None:
         """An AWS function needs a name."""
         self.check("aws/lambda", [({"ARN": "arn:x"}, ""), ({}, "ARN is required")])

@@ -31,8 +31,8 @@ from txconsul.records.config_entry.envoy.arguments import (
 from txconsul.records.config_entry.envoy.property_override import PropertyOverride, override_problems
 from txconsul.records.weak_decode import BadValue, from_mapping
 
-#: A version constraint, such as C{>= 1.2.3}.
-_VERSIONS = re.compile(r"\s*(?:[=><]|!=|>=|<=|~>|)\s*v?[0-9]+(?:\.[0-9]+)*(?:[-+~.0-9A-Za-z]*)\s*")
+#: A version constraint, such as C{>= 1.2.3}. A text can match in only one way, so the time is linear.
+_VERSIONS = re.compile(r"\s*+(?:[=><]|!=|>=|<=|~>|)\s*v?[0-9][-+~.0-9A-Za-z]*\s*")
 _DIRECTIONS = ("inbound", "outbound")
 LAMBDA = "builtin/aws/lambda"
 
@@ -156,7 +156,7 @@ def _ext_authz_problems(arguments: ExtAuthz) -> Iterable[str]:
 
 #: The HTTP statuses in Envoy's API.
 _STATUSES = frozenset([0, 100, *range(200, 209), 226, *range(300, 309), *range(400, 418), 421, 422, 423, 424, 426, 428])
-_STATUSES |= {429, 431, *range(500, 509), 510, 511} - {306}
+_STATUSES = (_STATUSES | {429, 431, *range(500, 509), 510, 511}) - {306}
 
 
 def _access_logging_problems(arguments: AccessLogging) -> Iterable[str]:
