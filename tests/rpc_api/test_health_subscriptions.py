@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 from google.protobuf.json_format import MessageToDict
 from hypothesis import given
@@ -135,7 +136,8 @@ class SubscribingTests(SynchronousTestCase):
         """A value that protobuf cannot represent ends only the subscriptions that need protobuf."""
         self.subscribe()
         self.subscribe(Digest=0, Packed=True)
-        self.store.change(6, instance("a", 2**31))
+        self.patch(subscribe_events, "_encode", Mock(side_effect=ValueError))
+        self.store.change(6, instance("a", 81))
         self.clock.advance(0)
         (service,) = self.subscribing.services.values()
         self.assertEqual([subscriber.digest for subscriber in service._subscribers], [0])
@@ -269,7 +271,7 @@ class SubscribingTests(SynchronousTestCase):
     def test_notEncodable(self) -> None:
         """An instance that protobuf cannot represent ends the subscription, so that the client does not miss it."""
         number = self.subscribe()
-        self.store.change(6, instance("a", 1 << 40))
+        self.store.change(6, instance("\udcff"))
         self.news(number)
         self.assertEqual((self.client.ended[number]["grpc-status"], len(self.subscribing)), ("13", 0))
 
