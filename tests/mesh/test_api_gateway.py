@@ -328,7 +328,8 @@ class NewerSettingsTests(GatewayTestCase):
         gateway["Listeners"][0] |= {"Protocol": "http2", "TLS": {"Certificates": [{"Name": "shop"}]}}
         route = self.cluster.agent.call("GET", "/v1/config/http-route/orders")
         self.cluster.write(**gateway)
-        self.cluster.write(**route | {"Hostnames": ["shop.example.com", "blog.example.com"]})
+        reserved = "server.dc2.consul"  # the CA refuses it, which must not cost the other hosts
+        self.cluster.write(**route | {"Hostnames": ["shop.example.com", "blog.example.com", reserved]})
         own = ssl.create_default_context(cafile=files["ca_file"])
         self.assertEventually(lambda: call("blog.example.com"), "0")
         self.assertEventually(lambda: call("shop.example.com", own), "0")

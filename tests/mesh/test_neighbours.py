@@ -24,15 +24,23 @@ def hashing(**policy: Any) -> dict[str, Any]:
     return {"Kind": "service-resolver", "LoadBalancer": {"Policy": "maglev", "HashPolicies": [policy]}}
 
 
+def adding_many(prefix: str) -> dict[str, Any]:
+    """Return the fields of a splitter to C{inner}. Two of them add more headers than Envoy accepts."""
+    headers = {"Add": {f"{prefix}-{at}": "x" for at in range(501)}}
+    return {"Kind": "service-splitter", "Splits": [{"Weight": 100, "Service": "inner", "RequestHeaders": headers}]}
+
+
 LONGEST = "2562047h47m16s"
 #: Services that have only an instance.
-ODD_NAMES = ("*", "a*b", "Twin", "twin", "a b", "a:80", "é", "x" * 300)
+ODD_NAMES = ("*", "a*b", "Twin", "twin", "a b", "a:80", "é", "x" * 300, "xdstp:a")
 #: A config entry of each of these services.
 ODD_ENTRIES = {
     "unknown-variable": router(**setting("%REQUEST_ID%")),
     "line-break": router(**setting("%START_TIME(%n)%", "Response")),
     "many-arguments": router(**setting("%REQ(a?b?c)%")),
     "split": {"Kind": "service-splitter", "Splits": [{"Weight": 100, **setting("%PROTOCOL(x)%")}]},
+    "inner": adding_many("inner"),
+    "outer": adding_many("outer"),
     "empty-value": router(**setting("")),
     "header-name": router(RequestHeaders={"Set": {"a b": "c", "A B": "é"}, "Remove": ["é", "é"]}),
     "longest": router(RequestTimeout=LONGEST, IdleTimeout=LONGEST, NumRetries=2**32 - 1, RetryOnStatusCodes=[0, 0]),
@@ -144,6 +152,7 @@ class NeighbourTests(MeshTestCase):
         self.assertEventually(
             lambda: web.upstreams["missing"].get("/open", forged).json()["headers"].get("x-claims"), None
         )
+        self.assertNotIn("x-claims", web.upstreams["no-set"].get("/open", forged).json()["headers"])
         (directory / "missing").write_bytes(issuer.key_set)
         cluster.deny("web", "shop")
         self.assertEventually(lambda: not_denied(issuer.bearer()), {"good": 200, "missing": 200})

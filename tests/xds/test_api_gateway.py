@@ -108,6 +108,12 @@ class RouteTests(SynchronousTestCase):
         there = generated(gateway(named, route(TO_A), listeners=[WEB | {"Hostname": "*.example"}]))
         self.assertEqual(found(there[ROUTE], "domains"), [["*.example", "*.example:80"], ["a.example", "a.example:80"]])
 
+    def test_manyHeaders(self) -> None:
+        """A rule whose filters together add more headers than Envoy accepts costs only itself."""
+        for count, routes in ((1000, 2), (1001, 1)):
+            filters = [{"Add": {f"x-{at}": "x" for at in range(start, count, 2)}} for start in (0, 1)]
+            self.assertEqual(len(routes_of(gateway(route(TO_A | {"Filters": {"Headers": filters}}, TO_A)))), routes)
+
     def test_olderFirst(self) -> None:
         """A newer route does not take the requests of an older one with the same match."""
         older = replace(route({"Services": [{"Name": "b"}]}, name="z"), create_index=1)

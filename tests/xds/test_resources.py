@@ -188,6 +188,25 @@ class ResourcesTests(SynchronousTestCase):
             self.assertEqual(host["routes"], [{"match": {"path": path}, "route": {"cluster": cluster}}])
             self.assertIn(cluster, there[CLUSTER])
 
+    def test_exposedAddress(self) -> None:
+        """Another port is tried at the service's address, and then at loopback."""
+        expose = ExposeConfig(paths=(ExposePath(path="/metrics", listener_port=21501, local_path_port=9102),))
+        for host, first in (("10.0.0.7", ["10.0.0.7"]), ("127.0.0.1", []), ("web.example", [])):
+            cluster = generated(known(expose=expose, local_service_address=host))[CLUSTER]["exposed_cluster_9102"]
+            self.assertEqual([one["address"] for one in found(cluster, "socket_address")], [*first, "127.0.0.1"])
+
+    def test_sameAddress(self) -> None:
+        """An unhealthy instance does not hide a healthy one at the same address."""
+        nodes = [instance("10.0.0.1", status) for status in ("critical", "passing", "critical")]
+        there = generated(known(reach(compiled("db"), *nodes)))
+        self.assertEqual(found(there[ENDPOINT], "health_status"), ["HEALTHY"])
+
+    def test_zone(self) -> None:
+        """An address with a zone, which Envoy may reject, is sent only if no other instance can suffer."""
+        for hosts in (["fe80::1%eth9", "10.0.0.1"], ["fe80::1%eth9"]):
+            there = generated(known(reach(compiled("db"), *map(instance, hosts))))
+            self.assertEqual([one["address"] for one in found(there[ENDPOINT], "socket_address")], hosts[-1:])
+
     def test_far(self) -> None:
         """Instances of another datacenter have their WAN address; weights are used."""
         chain = compiled("db", {"Kind": "service-resolver", "Name": "db", "Redirect": {"Datacenter": "dc2"}})

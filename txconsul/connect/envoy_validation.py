@@ -53,7 +53,7 @@ UINT32_MAX = 2**32 - 1
 _HEADER_BYTES_MAX = 16_384
 _PARAMETER_BYTES_MAX = 1024
 _SERVER_NAME_BYTES_MAX = 255
-_ADDED_HEADERS_MAX = 1000
+ADDED_HEADERS_MAX = 1000
 
 #: Bytes that are not UTF-8, which protobuf cannot encode.
 _NOT_UTF8 = re.compile("[\ud800-\udfff]")
@@ -316,8 +316,8 @@ def modifiers_problem(owner: IngressService | ServiceRouteDestination | ServiceS
 
 def _modifier_problems(modifiers: HTTPHeaderModifiers | None) -> Iterator[str]:
     if modifiers is not None:
-        if len(modifiers.add or ()) + len(modifiers.set or ()) > _ADDED_HEADERS_MAX:
-            yield f"there are more than {_ADDED_HEADERS_MAX} headers"
+        if len(modifiers.add or ()) + len(modifiers.set or ()) > ADDED_HEADERS_MAX:
+            yield f"there are more than {ADDED_HEADERS_MAX} headers"
         for headers in (modifiers.add, modifiers.set):
             yield from (changed_header_problem(name, value) for name, value in (headers or {}).items())
         yield from map(changed_header_problem, modifiers.remove or ())

@@ -76,14 +76,19 @@ def read_leaf_subject(pem: str, datacenter: str, domain: str, trust: str) -> Lea
     for host in hosts:
         if _INVALID_IN_NAME.search(host):
             raise BadCertificate(f"CSR SAN contains an invalid DNS name: {host!r:.100}")
-    domains = {domain, "consul"} if isinstance(id, ServerID) else {domain, "consul", f"peering.{trust}"}
     # The built-in CA and Vault drop the common name, but a plugin may copy it.
     common_names = [str(name.value) for name in request.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
     for part, values in (("SAN", hosts), ("subject", common_names)):
         for value in values:
-            if any(_covers_server(value, datacenter, suffix) for suffix in domains):
+            if is_reserved_name(value, datacenter, domain, trust, for_server=isinstance(id, ServerID)):
                 raise BadCertificate(f"CSR {part} does not allow the name of a server, or a wildcard for it: {value}")
     return LeafSubject(request, id, others)
+
+
+def is_reserved_name(name: str, datacenter: str, domain: str, trust: str, *, for_server: bool = False) -> bool:
+    """Return whether the CA refuses a DNS name because it covers a server's. A server may have its name for peers."""
+    domains = {domain, "consul"} if for_server else {domain, "consul", f"peering.{trust}"}
+    return any(_covers_server(name, datacenter, suffix) for suffix in domains)
 
 
 def _covers_server(name: str, datacenter: str, domain: str) -> bool:

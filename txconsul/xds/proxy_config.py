@@ -5,8 +5,6 @@ As in Consul, they are decoded weakly: C{"8443"}, C{8443.0} and C{[8443]} all co
 registered. An invalid one is reported and has no effect; if it is about an address, that listener stays closed. A key
 that nothing reads is reported too.
 
-C{"8443"}, C{8443.0} and C{[8443]} all count as the number 8443.
-
 Source: Consul's documentation of Envoy's proxy, upstream and gateway options.
 """
 

@@ -48,9 +48,9 @@ Resources = Mapping[str, Mapping[str, Resource]]
 
 
 def require_resource_name(name: str) -> None:
-    """Raise L{BadSetting} for C{*}. With that name, Envoy would subscribe to all resources of the type."""
-    if name == "*":
-        raise BadSetting("* cannot be the name of a resource")
+    """Raise L{BadSetting} for a name that Envoy would take for all resources of the type, or for a URL."""
+    if name == "*" or name.startswith("xdstp:"):
+        raise BadSetting(f"{name} cannot be the name of a resource")
 
 
 def encode_resource(type_url: str, message: Message, *, authorizes: bool = False) -> Resource:

@@ -75,6 +75,7 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
     # by their distance from the proxy
     by_ip: list[list[Message]] = [[] for _ in DISTANCES]
     by_name: list[list[Message]] = [[] for _ in DISTANCES]
+    by_address: dict[tuple[str, int], tuple[list[Message], Message]] = {}
     for count, instance in enumerate(instances.nodes, 1):
         host, port = host_and_port(instance, use_wan=instances.use_wan)
         if instances.admin and (why := instances.admin.refusal(host, port)):
@@ -82,9 +83,19 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
         elif host and 0 <= port <= PORT_MAX:
             endpoint = _endpoint(instance, host, port, instances)
             groups = by_ip if is_ip(host) else by_name
-            groups[0 if near is None else distance(near, instance)].append(prebuilt("LbEndpoint", endpoint))
+            # Envoy uses only the first instance at an address, which may be that of a replaced node.
+            earlier = by_address.get((host, port))
+            if earlier is None or earlier[1]["health_status"] != "HEALTHY":
+                group = groups[0 if near is None else distance(near, instance)]
+                by_address[host, port] = group, prebuilt("LbEndpoint", endpoint)
         if not count % _INSTANCES_PER_STEP:
             yield
+    has_only_zones = all("%" in host for host, _ in by_address)
+    for (host, _), (group, endpoint) in by_address.items():
+        if "%" in host and not has_only_zones:  # Envoy would reject all if its machine lacks that interface
+            out.problem(f"an instance of {cluster} is left out: its address {host!r} has a zone")
+        else:
+            group.append(endpoint)
     names, has_ips = [endpoint for group in by_name for endpoint in group], any(by_ip)
     healthy_names = [endpoint for endpoint in names if endpoint["health_status"] == "HEALTHY"]
     if not names or (has_ips and not healthy_names):

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from txconsul.connect.envoy_validation import changed_header_problem
 from txconsul.records.base import Record
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.mesh import MeshHTTPConfig
@@ -81,7 +82,8 @@ def inbound_filter_chain(
             pair = f"{intention.source_name} => {intention.destination_name}"
             out.problem(f"the intention {pair} denies everything: {problem}")
     providers = add_jwt_providers(out, inbound.jwt_providers) if is_http else {}
-    for name in sorted(inbound.jwt_providers.keys() - providers.keys()) if is_http else ():
+    unusable = {name: entry for name, entry in inbound.jwt_providers.items() if is_http and name not in providers}
+    for name in sorted(unusable):
         out.denied(f"the jwt-provider {name} cannot be used, so no token of it is accepted for {inbound.service}")
     rules = rbac_rules(
         inbound.intentions,
@@ -93,7 +95,8 @@ def inbound_filter_chain(
         issuers={name: provider["issuer"] for name, provider in providers.items()},
     )
     if is_http:
-        authorization = [*jwt_filters(providers), envoy_filter("http.rbac", "HttpRBAC", rules=rules)]
+        authentication = [*_forged_claims_filters(unusable), *jwt_filters(providers)]
+        authorization = [*authentication, envoy_filter("http.rbac", "HttpRBAC", rules=rules)]
         filters = [_http_filter(out, inbound, authorization, stat_prefix, routes)]
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
@@ -101,6 +104,15 @@ def inbound_filter_chain(
     ids = None if is_http else _allowed_ids(out, inbound)
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
     return {"filters": [*first, *filters], "transport_socket": tls}
+
+
+def _forged_claims_filters(unusable: JWTProviders) -> list[Message]:
+    """Return the filter that removes a caller's own headers with claims, as Envoy does for the providers it has."""
+    headers = [entry.forwarding.header_name for entry in unusable.values() if entry and entry.forwarding]
+    rules = [{"remove": header} for header in headers if not changed_header_problem(header)]
+    if not rules:
+        return []
+    return [envoy_filter("http.header_mutation", "HeaderMutation", mutations={"request_mutations": rules})]
 
 
 def _allowed_ids(out: Output, inbound: Inbound) -> list[Message] | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from txconsul.connect.envoy_validation import (
+    ADDED_HEADERS_MAX,
     changed_header_problem,
     hash_policy_problem,
     modifiers_problem,
@@ -24,6 +25,7 @@ from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, Discov
 from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, string_matcher
 from txconsul.xds.builders.path_normalization import with_single_slash
 from txconsul.xds.envoy_protobuf import ROUTE, Message, duration, typed
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output
 
 #: The total weight, in hundredths of a percent.
@@ -147,9 +149,10 @@ def _route_action(routing: UpstreamRouting, node: DiscoveryGraphNode) -> Message
     if node.resolver is not None:
         return {"cluster": routing.clusters[node.resolver.target], **by_hash}
     nodes, shares = routing.chain.nodes or {}, []
-    for split in node.splits or ():
-        resolver = nodes[split.next_node].resolver
-        weight = round(split.weight * _WHOLE / 100)
+    weights = [max(0, round(split.weight * _WHOLE / 100)) for split in node.splits or ()]
+    divisor = (sum(weights) >> 32) + 1  # beside a negative weight, the others may exceed Envoy's 32 bits
+    for split, unscaled in zip(node.splits or (), weights, strict=True):
+        resolver, weight = nodes[split.next_node].resolver, unscaled // divisor
         if resolver is not None and weight > 0:
             share = {"name": routing.clusters[resolver.target], "weight": weight}
             definition = split.definition
@@ -205,10 +208,17 @@ def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModif
             for key, value in (headers or {}).items()
             if not changed_header_problem(key, value)
         ]
+        check_header_count(fields[f"{what}_headers_to_add"])
         fields[f"{what}_headers_to_remove"] = [
             header for header in changes.remove or () if not changed_header_problem(header)
         ]
     return fields
+
+
+def check_header_count(added: list[Message]) -> None:
+    """Raise L{BadSetting} if filters or splitters together add so many headers that Envoy would reject all routes."""
+    if len(added) > ADDED_HEADERS_MAX:
+        raise BadSetting(f"more than {ADDED_HEADERS_MAX} headers are added")
 
 
 def path_match(http: ServiceRouteHTTPMatch | InstanceLevelRouteRateLimits) -> Message:

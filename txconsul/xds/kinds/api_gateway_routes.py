@@ -37,6 +37,7 @@ from txconsul.xds.builders.routes import (
     UpstreamRouting,
     add_route_configuration,
     chain_routes,
+    check_header_count,
     destination_options,
     header_fields,
     route_match,
@@ -219,6 +220,7 @@ def _in_order(direction: str, steps: Iterable[Message]) -> Message:
             added = [header for header in added if header["header"]["key"].lower() not in names]
         added += step.get(to_add, ())
         removed += step.get(to_remove, ())
+    check_header_count(added)
     return {to_add: added, to_remove: removed}
 
 
