@@ -15,6 +15,7 @@ from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.agent.checks.http_connection import close_first
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.errors import CallLost, PeerMisbehaved, TxconsulError, drop_frames
 from txconsul.grpc.client import SingleCall, UnaryConversation
@@ -115,6 +116,8 @@ class GRPCCheck:
             status = serving_status(question.answer)
         except (TxconsulError, ValueError) as error:
             raise _call_error(error, call.headers) from error
+        finally:
+            close_first(call.transport)
         if status != SERVING:
             return CheckResult(status=CRITICAL, output=f"gRPC {self._target} serving status: {status}")
         return CheckResult(status=PASSING, output=f"gRPC check {self._target}: success")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import ITransport
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
@@ -19,6 +20,13 @@ _HTTP2 = b"h2"
 ONLY_HTTP1 = (b"http/1.1",)
 #: For ALPN. The server chooses.
 PROTOCOLS = (*ONLY_HTTP1, _HTTP2)
+
+
+def close_first(transport: ITransport) -> None:
+    """Close the connection of a check. By itself, TLS would wait for the server, which may never close."""
+    transport.loseConnection()
+    if isinstance(transport, TLSTransport):
+        transport.transport.loseConnection()
 
 
 class CheckConnection(Protocol):
@@ -52,9 +60,7 @@ class CheckConnection(Protocol):
         """Close the connection. It is reset unless the response is complete."""
         feed, self._feed = self._feed, None
         if feed is not None and self.response.is_complete:
-            self.transport.loseConnection()
-            if isinstance(self.transport, TLSTransport):  # it would wait for the server to close first
-                self.transport.transport.loseConnection()
+            close_first(self.transport)
         elif feed is not None:
             self.transport.abortConnection()
 

@@ -16,6 +16,7 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.agent.checks.http_connection import close_first
 from txconsul.errors import CallLost, PeerMisbehaved, drop_frames
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import join_address, split_address
@@ -68,7 +69,7 @@ class TCPCheck(_PortCheck):
         target = DialTarget(host or LOOPBACK, port, self._tls)
         protocol = await dial(self._network, target, Factory.forProtocol(Protocol), self._timeout)
         assert protocol.transport is not None
-        protocol.transport.loseConnection()
+        close_first(protocol.transport)
         kind = "TCP" if self._tls is None else "TCP+TLS"
         return CheckResult(status=PASSING, output=f"{kind} connect {self._address}: Success")
 
@@ -92,6 +93,8 @@ class H2PingCheck(_PortCheck):
             drop_frames(error)
             message = "context deadline exceeded" if isinstance(error, DeferredTimeout) else str(error)
             return CheckResult(status=CRITICAL, output=f"HTTP2 ping failed: {message}")
+        finally:
+            close_first(client.transport)
         return CheckResult(status=PASSING, output="HTTP2 ping was successful")
 
 
