@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.local_agent import LocalAgent
 from txconsul.configuration.definitions.conversion import from_configuration
 from txconsul.configuration.definitions.sidecar import SUFFIX
+from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import ServiceDefinition
 
 
@@ -124,3 +125,14 @@ class SidecarPortTests(SynchronousTestCase):
         self.restart(A, ports=(5, 6))
         self.assertPorts(a=5, b=6, c=3)
         self.assertIn("outside the range: service=b-sidecar-proxy from=2 to=6", self.log)
+
+    def test_refusedReload(self) -> None:
+        """A reload that finds no free port changes no service and no check."""
+        moved = {"check": {"id": "moved", "ttl": "1h"}}
+        self.restart({**A, **moved}, {"name": "changed"}, ports=(1, 1))
+        registrations = self.agent.registrations
+        registrations.update_check("moved", "passing", "")
+        registrations.set_service_maintenance("a", True, "", "")
+        before = registrations.services(), registrations.checks()
+        self.assertRaises(InvalidRequest, self.reload, {"name": "changed", "port": 70}, {**B, **moved}, C)
+        self.assertEqual((registrations.services(), registrations.checks()), before)

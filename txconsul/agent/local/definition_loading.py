@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 
 import msgspec
 from twisted.logger import Logger
@@ -102,13 +102,18 @@ class DefinitionLoader:
         gone = {
             id: old for id, old in self._table.services.items() if old.configured and id not in definitions.service_ids
         }
+        services, checks = self._table.services.copy(), self._table.checks.copy()
         # Their ports are free for new sidecars. Their checks may move to another service.
         for id, service in gone.items():
             if self._table.services.get(id) is service:
                 self._table.remove_service_only(id)
             yield
-        yield from self._load_services(definitions)
-        yield from self._load_checks(definitions)
+        try:
+            yield from self._load_services(definitions)
+            yield from self._load_checks(definitions)
+        except TxconsulError:  # no port is free, for example
+            yield from self._undo(services, checks, gone)
+            raise
         for id, registered in old_checks.items():
             if self._table.checks.get(id) is registered:
                 self._table.remove_check(id)
@@ -118,6 +123,29 @@ class DefinitionLoader:
                 self._table.remove_checks_of(id)
             yield
         yield from self._update_automatic_ports()
+
+    def _undo(
+        self, services: Mapping[str, RegisteredService], checks: Mapping[str, RegisteredCheck], gone: Container[str]
+    ) -> Steps[None]:
+        """Put back the services and checks from before a reload, except those that requests have changed since."""
+        table = self._table
+        added = [id for id, now in table.services.items() if now.configured and id not in services]
+        for id in [id for id, now in table.checks.items() if now.configured and id not in checks]:
+            table.remove_check(id)
+        for id in added:
+            table.remove_service_only(id)
+        for id, service in services.items():
+            if table.services[id].configured if id in table.services else id in gone:
+                table.store_service(service)
+            yield
+        for id, check in checks.items():
+            has_owner = not check.check.service_id or check.check.service_id in table.services
+            if has_owner and id in table.checks and table.checks[id].configured:
+                table.store_check(check)
+            yield
+        for id in added:
+            if id not in table.services:
+                table.remove_checks_of(id)
 
     def _update_automatic_ports(self) -> Steps[None]:
         """Move the sidecars whose ports are taken. A request does not, since it may not change other services."""
