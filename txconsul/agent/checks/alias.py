@@ -124,6 +124,7 @@ class LocalAlias:
     def _compute_result(self) -> CheckResult:
         """Return the current result, and watch all services that it depends on."""
         checks = [check for check in self._local.checks_of("") if check.type != "alias"]
+        checks = [check for check in checks if self._target_of(check.check_id) is None]  # a stored one may have no type
         service_ids = [self.service_id]
         missing = ""
         for id in service_ids:  # the list grows in the loop

@@ -277,6 +277,8 @@ class LocalState:
         is_starting = check.check_id in self.initial_statuses
         if self._sends_at_once and not entry.in_sync and check.type != "alias" and not is_starting:
             entry.registered = check
+        if before is not None and before.check.service_id != check.service_id:
+            self._notify(before.check.service_id)
         self._notify(check.service_id)
 
     def clear_critical_time(self, id: str) -> None:
@@ -451,5 +453,6 @@ class LocalState:
         if self._deferred_ids is not None:
             self._deferred_ids[service_id] = None
             return
-        for entry in (*self._watchers.get(service_id, ()), *self._watchers.get(EVERYTHING, ())):
-            entry()
+        with self.at_once():  # or each alias would call the next one, until the stack is full
+            for entry in (*self._watchers.get(service_id, ()), *self._watchers.get(EVERYTHING, ())):
+                entry()
