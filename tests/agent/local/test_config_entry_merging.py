@@ -99,6 +99,18 @@ class AskingTests(SynchronousTestCase):
         self.entries.stopService()
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
+    def test_changedRegistration(self) -> None:
+        """Until the next response, a changed proxy keeps the values of the entries, unless it has another service."""
+        self.entries.startService()
+        self.addCleanup(self.entries.stopService)
+        for destination, config in ("web", {"protocol": "http"}), ("db", None):
+            self.entries.follow(SIDECAR, "")
+            self.door.asked[-1][1].callback(
+                ReadResponse(value=ServiceConfigResponse(proxy_config={"protocol": "http"}), index=7)
+            )
+            proxy = ConnectProxyConfig(destination_service_name=destination, mode="direct")
+            self.assertEqual(self.entries.follow(replace(SIDECAR, proxy=proxy), "").proxy.config, config)
+
     def test_unreachable(self) -> None:
         """If the servers are unreachable, the query is retried, and registrations do not wait. The log says so once."""
         self.entries.startService()

@@ -136,7 +136,7 @@ class ServiceEntries(Service):
             return service
         job = Job("service_defaults", self._clock.seconds)
         registration = self._registrations[service.id] = _Registration(service, tokens, self._datacenter, job)
-        if before is not None and before.request == registration.request:
+        if before is not None and before.request.name == registration.request.name:
             registration.resolved = before.resolved
         if self.running:
             self._start_query(registration)
