@@ -86,6 +86,23 @@ class ChangedFilesTests(ConfigurationTestCase):
         self.assertEqual([self.look(), self.look()], [1, 0])
         self.assertEqual(self.configuration.node_name, "later")
 
+    def test_correctedNewFile(self) -> None:
+        """A new file that has failed a reload is read again when it is corrected in place."""
+        self.files._changed = lambda: None
+        self.write("b.hcl", "node_name =", self.folder)
+        self.look()
+        self.files._changed = self.read
+        self.write("b.hcl", 'node_name = "b"', self.folder)
+        self.assertEqual([self.look(), self.look()], [1, 0])
+
+    def test_logFile(self) -> None:
+        """A line in a log that is named like a configuration file causes no reload."""
+        log = self.write("log.json", "{}\n{}\n", self.folder)
+        self.write("b.hcl", f'log_file = "{log}"', self.folder)
+        self.look()
+        self.write("log.json", "{}\n{}\n{}\n", self.folder)
+        self.assertEqual(self.look(), 0)
+
     def test_dataDirectory(self) -> None:
         """The agent's own files cause no reload if the configuration is in the data directory."""
         for name in ("node-id", "server_metadata.json"):

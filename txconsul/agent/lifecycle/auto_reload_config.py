@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.timers import PeriodicService
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.configuration.own_files import DATA_FILES
+from txconsul.configuration.own_files import DATA_FILES, is_own_file
 from txconsul.metrics.jobs import NoJob
 from txconsul.storage.disk_thread import Inline, Worker
 
@@ -28,12 +28,24 @@ INTERVAL_SECONDS = 1.0
 def files_of(configuration: AgentConfiguration) -> Iterator[str]:
     """The files that a configuration was read from, and its certificates and keys. This reads directories."""
     yield from configuration.files
+    yield from _unread_files(configuration)
     tls = configuration.tls
     for protocol in (tls.internal_rpc, tls.https, tls.grpc):
         yield from filter(None, (protocol.cert_file, protocol.key_file, protocol.ca_file, protocol.ca_path))
         if protocol.ca_path:
             with suppress(OSError):
                 yield from [os.path.join(protocol.ca_path, name) for name in os.listdir(protocol.ca_path)]
+
+
+def _unread_files(configuration: AgentConfiguration) -> Iterator[str]:
+    """Yield the new files of the configuration's directories. One that has failed a reload may be corrected."""
+    read = set(configuration.files)
+    for directory in read:
+        with suppress(OSError):  # most are no directories
+            for name in set(os.listdir(directory)) - DATA_FILES:
+                path = os.path.join(directory, name)
+                if name.endswith((".hcl", ".json")) and path not in read and not is_own_file(path, configuration.raw):
+                    yield path
 
 
 def _stamp(path: str) -> tuple[int, ...] | None:
