@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from msgspec.structs import replace
 from twisted.application.service import Service
 
 from txconsul.agent.lifecycle.parts.basic import BasicParts
@@ -36,6 +37,9 @@ class ExternalCheckParts(ReportingMultiService):
             from txconsul.agent.external_checks.share import ExternalCheckShare
 
             basic = self._basic
+            configuration = replace(  # all other settings, such as the node's name, need a restart
+                basic.configuration, external_checks=section, discard_check_output=configuration.discard_check_output
+            )
             share = ExternalCheckShare(
                 configuration, self._door, basic.tokens, basic.network, basic.environment, basic.rng, basic.servers_back
             )
