@@ -10,6 +10,7 @@ from twisted.internet import reactor
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.internet.threads import deferToThread
+from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import TestCase
 from twisted.web.resource import Resource
 from twisted.web.server import Site
@@ -72,6 +73,12 @@ class ProgramTests(TestCase):
             await self.assertFailure(running, CancelledError)
             self.assertEqual(await deferToThread(work.read), "")  # when the other end is closed
         await eventually(lambda: all(one.logPrefix() != "check" for one in reactor.getReaders()))  # type: ignore[attr-defined]
+
+    async def test_outputOfFailure(self) -> None:
+        """The output of a program that fails is logged as an error."""
+        with capturedLogs() as events:
+            await self.run_handler(args=["/bin/sh", "-c", "echo why; exit 3"])
+        self.assertEqual([event["log_level"] for event in events if event.get("output") == "why\n"], [LogLevel.error])
 
     async def test_fails(self) -> None:
         """A program that fails, or does not exist, is a failure."""

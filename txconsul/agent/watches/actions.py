@@ -70,7 +70,8 @@ def _program_handler(words: list[str], start: Start, slicer: TimeSlicer) -> Hand
         if code != 0:
             reason = "a signal" if code is None else f"exit status {code}"
             _log.error(failed, handler=command, error=reason)
-        _log.debug(
+        log = _log.debug if code == 0 else _log.error
+        log(
             "watch handler output: watch_handler={handler} output={output}",
             handler=command,
             output=output.text_with_note(),
