@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
+from base64 import b64decode
 from typing import Any
 
-from OpenSSL import crypto
+from OpenSSL import SSL, crypto
 from twisted.internet.defer import fail
 from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
 from twisted.logger import formatEvent, globalLogPublisher
 
+from tests import slow
 from tests.agent.certificates.issued import CA, CLIENT, SERVER, Files, shown
 from tests.agent.cluster.envoys import PATH, Calling
 from txconsul.grpc.client import SingleCall
@@ -37,14 +40,19 @@ class GRPCTLSTests(Files):
     def listeners(self, cluster: MemoryCluster, agent: str, identity: Identity) -> list[str]:
         """Register a proxy; return the names of the listeners that its Envoy gets with TLS."""
         self.assertEqual(cluster[agent].ask("PUT", "/v1/agent/service/register", SERVICE).status, 200)
+        options = TLSOptions(OutgoingTLS(identity), "server.dc1.consul", protocols=(b"h2",))
+        calling = self.connect(cluster, agent, options)
+        cluster.advance(6)
+        return [*calling.envoy.has.get(LISTENER, ())]
+
+    def connect(self, cluster: MemoryCluster, agent: str, options: TLSOptions) -> Calling:
+        """Begin the connection of an Envoy."""
         calling = Calling("web-sidecar-proxy")
         call = SingleCall(PATH, "agent", calling.begin)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
-        options = TLSOptions(OutgoingTLS(identity), "server.dc1.consul", protocols=(b"h2",))
         dial(cluster.client, DialTarget(cluster[agent].address, 8503, options), factory, 5.0)
         call.ended.addErrback(lambda _: None)  # refused
-        cluster.advance(6)
-        return [*calling.envoy.has.get(LISTENER, ())]
+        return calling
 
     def test_envoy(self) -> None:
         """Envoys get their configuration at servers and clients."""
@@ -85,3 +93,29 @@ class GRPCTLSTests(Files):
         self.assertEqual(cluster["server1"].ask("GET", "/v1/peering/two").json()["State"], "ACTIVE")
         self.assertEqual(self.listeners(cluster, "server1", TRUSTING), [])
         self.assertEqual(self.listeners(cluster, "server1", shown(CLIENT, CA)), ["public_listener:0.0.0.0:21000"])
+
+    @slow
+    def test_peeringEndsDuringHandshake(self) -> None:
+        """A client that needed no certificate because it asked for the peers' name never gets to be an Envoy."""
+        cluster = self.cluster(verify_incoming=True)
+        server = cluster["server1"]
+        self.assertEqual(server.ask("PUT", "/v1/agent/service/register", SERVICE).status, 200)
+        token = server.ask("POST", "/v1/peering/token", {"PeerName": "two"}).json()["PeeringToken"]
+        name = json.loads(b64decode(token))["ServerName"]
+        cluster.advance(2)
+        received: list[SSL.Connection] = []
+        switch = SSL.Connection.set_context
+
+        def switch_and_part(connection: SSL.Connection, context: SSL.Context) -> None:
+            switch(connection, context)
+            received.append(connection)
+            cluster.part(["test"], ["server1"])
+
+        self.patch(SSL.Connection, "set_context", switch_and_part)
+        calling = self.connect(cluster, "server1", TLSOptions(OutgoingTLS(), name, verify=False, protocols=(b"h2",)))
+        cluster.until(lambda: bool(received))
+        self.assertEqual(cluster["client1"].ask("DELETE", "/v1/peering/two").status, 200)
+        cluster.advance(1)
+        cluster.mend()
+        cluster.advance(10)
+        self.assertEqual([*calling.envoy.has.get(LISTENER, ())], [])

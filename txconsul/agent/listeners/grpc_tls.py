@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 #: The most seconds for a handshake.
 HANDSHAKE_SECONDS = 5.0
+#: The attribute of a connection that says whether its whole handshake has the options for Envoys.
+_IS_ENVOY = "has_envoy_options"
 
 
 class _Service(NamedTuple):
@@ -136,12 +138,15 @@ class GRPCTLSPort:
         """See L{IOpenSSLServerConnectionCreator}."""
         service = self._envoys or self._peers
         assert service is not None
-        return SSL.Connection(service.options.options.getContext(), None)
+        connection = SSL.Connection(service.options.options.getContext(), None)
+        vars(connection)[_IS_ENVOY] = service is self._envoys
+        return connection
 
     def _name_received(self, connection: SSL.Connection) -> None:
         """Switch to the peering certificate if SNI names it. Peers need no certificate, as in Consul."""
         peers = self._peers
         if peers is not None and connection.get_servername() == peers.name:
+            vars(connection)[_IS_ENVOY] = False
             connection.set_context(peers.options.options.getContext())
             connection.set_verify(SSL.VERIFY_NONE)
 
@@ -151,6 +156,8 @@ class GRPCTLSPort:
         others = self.fallback if self._envoys is None else self._envoys.grpc
         if peers is not None and (others is None or connection.get_servername() == peers.name):
             return peers.grpc
+        if self._envoys is not None and not vars(connection)[_IS_ENVOY]:  # it was not asked for a certificate
+            return None
         return others
 
 
