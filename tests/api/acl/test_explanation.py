@@ -12,6 +12,7 @@ from txconsul.acl.rule_explanation import PERMISSIONS_MAX, RuleSource, explain
 from txconsul.api.acl.queries import AUTHORIZATIONS_MAX
 from txconsul.endpoints.acl import object_writes
 from txconsul.endpoints.acl.explanation import CHARACTERS_MAX, LINKS_MAX
+from txconsul.testing import MemoryCluster
 
 PATH = "/v1/txconsul/acl/explain"
 #: Few names, so that rules meet each other.
@@ -227,6 +228,19 @@ class ExplanationTests(ACLTestCase):
         """The authorizer uses none of a token's policies if it cannot parse one."""
         explanation = explain([RuleSource("policy a", 'acl = "write"'), RuleSource("policy b", "key {")], "dc1")
         self.assertEqual((explanation.permissions, len(explanation.problems)), ((), 1))
+
+    def test_upperCaseLinks(self) -> None:
+        """Policies and roles count with their IDs in any letter case, as they do for requests."""
+        acl = {"enabled": True, "tokens": {"initial_management": "root", "default": "root"}}
+        with MemoryCluster(configuration={"acl": acl}) as cluster:  # its IDs have letters
+            cluster.advance(2)
+            ask = cluster["server1"].ask
+            policy = ask("PUT", "/v1/acl/policy", {"Name": "p", "Rules": 'acl = "write"'}).json()
+            links = {"Policies": [{"ID": policy["ID"].upper()}]}
+            role = ask("PUT", "/v1/acl/role", {"Name": "r", **links}).json()
+            explanation = ask("POST", PATH, {"Token": {"Roles": [{"ID": role["ID"].upper()}], **links}}).json()
+        expected = {"write acl": ["policy p", "policy p of role r"]}
+        self.assertEqual((lines(explanation), explanation["Warnings"]), (expected, []))
 
     def test_permission(self) -> None:
         """It needs C{acl:read}."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
 from txconsul.acl.rule_explanation import RuleSource, explain, sources_of
@@ -13,9 +15,10 @@ from txconsul.endpoints.acl.redirects import require_acls
 from txconsul.endpoints.acl.validation import merge_service_identities
 from txconsul.errors import BadRequest
 from txconsul.records.acl.explanation import ExplainRequest, Explanation
-from txconsul.records.acl.objects import ACLPolicy, ACLRole
+from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole
 from txconsul.records.acl.requests import ACLPolicyBatchGetRequest, ACLRoleBatchGetRequest
 from txconsul.records.query import Context
+from txconsul.state.db.uuid_keys import digits
 
 #: The most characters of all rules together.
 CHARACTERS_MAX = 1024 * 1024
@@ -35,6 +38,13 @@ async def explain_permissions(server: DoorContext, request: ExplainRequest, auth
         raise BadRequest("Cannot explain a policy or role without its ID")
     token = replace(token, service_identities=merge_service_identities(token.service_identities or ()))  # as saved
     roles, policies = await _read_linked(server, request, Context(token=authorizer.secret))
+    stored = {digits(id): id for id in (*roles, *policies)}  # a link may have another letter case
+
+    def with_stored_ids(some: Iterable[ACLLink] | None) -> tuple[ACLLink, ...]:
+        return tuple([replace(link, id=stored.get(digits(link.id), link.id)) for link in some or ()])
+
+    token = replace(token, policies=with_stored_ids(token.policies), roles=with_stored_ids(token.roles))
+    roles = {id: replace(role, policies=with_stored_ids(role.policies)) for id, role in roles.items()}
     sources = [RuleSource("", request.rules), *sources_of(token, roles, policies, datacenter)]
     if sum(len(source.rules) for source in sources) > CHARACTERS_MAX:
         raise BadRequest(f"Cannot explain rules with more than {CHARACTERS_MAX} characters")
