@@ -39,7 +39,7 @@ class LastItemsTests(SynchronousTestCase):
 
     def test_logFiles(self):
         def keep(numbers, limit):
-            folder, paths = self.files(f"audit-{number}.json" for number in numbers)
+            folder, paths = self.files(f"audit-{10**18 + number}.json" for number in numbers)
             file = LogFile(str(folder / "audit.json"), archives=limit)
             file.open()
             file.close()

@@ -100,7 +100,7 @@ class RotationTests(SynchronousTestCase):
         """The files after three lines, half a minute after each other."""
         self.directory = Path(self.mktemp())
         self.directory.mkdir(parents=True)
-        now = [0]
+        now = [10**18]
         file = LogFile(f"{self.directory}/", now_ns=lambda: now[0], **rotation)
         for number in range(3):
             file.write(f"{number}\n")
@@ -122,7 +122,19 @@ class RotationTests(SynchronousTestCase):
         """By its age."""
         self.assertEqual(self.lines(rotate_seconds=60), ["0\n1\n", "2\n"])
         names = {one.name for one in self.directory.iterdir()}
-        self.assertEqual(names, {"consul.log", "consul-60000000000.log"})
+        self.assertEqual(names, {"consul.log", "consul-1000000060000000000.log"})
+
+    def test_similarNames(self) -> None:
+        """Another log with a number in its name is no rotated file, and neither are its own rotated files."""
+        directory = Path(self.mktemp())
+        directory.mkdir(parents=True)
+        others = {"consul-1.log", "consul-1-1000000060000000000.log"}
+        for name in others:
+            (directory / name).touch()
+        file = LogFile(f"{directory}/", archives=-1)
+        file.open()
+        file.close()
+        self.assertEqual({one.name for one in directory.iterdir()}, {"consul.log", *others})
 
     def test_unwritable(self) -> None:
         """If the log file cannot be written, the error contains its name and the reason."""

@@ -21,6 +21,8 @@ from txconsul.errors import TxconsulError
 #: The default age for rotation, in seconds.
 ROTATE_SECONDS = 24 * 3600.0
 _NOT_OPEN = -1
+#: The time in the name of a rotated file. With another number, as in C{consul-2.log}, it is another log.
+_NANOSECONDS = "[0-9]" * 19
 
 
 class CannotLog(TxconsulError):
@@ -160,6 +162,6 @@ class LogFile:
         if not self._archives:
             return
         stem, extension = os.path.splitext(self.path)
-        archives = sorted(glob.glob(f"{glob.escape(stem)}-[0-9]*{glob.escape(extension or '.log')}"))
+        archives = sorted(glob.glob(f"{glob.escape(stem)}-{_NANOSECONDS}{glob.escape(extension or '.log')}"))
         for path in archives[: -self._archives] if self._archives > 0 else archives:
             os.remove(path)
