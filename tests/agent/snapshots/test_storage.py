@@ -28,6 +28,18 @@ class ChoiceTests(SynchronousTestCase):
         self.assertEqual(storages_of(settings({"snapshot": {"interval": "0"}, **local})), [])
         self.assertEqual([*map(type, storages_of(settings(local)))], [Directory])
 
+    def test_sameDirectory(self) -> None:
+        """A directory that is named twice is one destination. Two would delete each other's unverified files."""
+        twice = {"local_storage": {"path": "/a"}, "backup_destinations": {"local_storage": [{"path": "/a/"}]}}
+        self.assertEqual([storage.location for storage in storages_of(settings(twice))], ["/a"])
+
+    def test_sameBucket(self) -> None:
+        """Equal blocks for a bucket are one destination."""
+        bucket = {"s3_bucket": "b"}
+        self.assertEqual(
+            len(settings({"aws_storage": bucket, "backup_destinations": {"aws_storage": [bucket]}}).buckets), 1
+        )
+
     def test_destinations(self) -> None:
         """Each block of C{backup_destinations} is one, with the defaults of the single blocks."""
         buckets = [{"s3_bucket": "one", "s3_enable_kms": True}, {"s3_bucket": "two", "s3_key_prefix": ""}]

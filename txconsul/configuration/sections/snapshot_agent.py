@@ -7,6 +7,7 @@ own agents accept this block too, and ignore it.
 Source: Consul's documentation of that command.
 """
 
+import os
 from collections.abc import Mapping
 from typing import Annotated, Any
 
@@ -109,7 +110,7 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
     def directories(self) -> list[str]:
         """The paths of all local destinations. As in Consul, C{aws_storage} replaces C{local_storage} beside it."""
         paths = ["" if self.bucket else self.path, *[block.get("path", "") for block in self.local_destinations]]
-        return [path for path in paths if path]
+        return [*{os.path.abspath(path): path for path in paths if path}.values()]  # each only once
 
     @property
     def buckets(self) -> list[S3Storage]:
@@ -127,6 +128,5 @@ class SnapshotAgent(Section, frozen=True, kw_only=True):
             secret_access_key=self.secret_access_key,
             session_token=self.session_token,
         )
-        return [
-            bucket for bucket in (single, *[S3Storage(**block) for block in self.aws_destinations]) if bucket.s3_bucket
-        ]
+        unique = dict.fromkeys([single, *[S3Storage(**block) for block in self.aws_destinations]])
+        return [bucket for bucket in unique if bucket.s3_bucket]
