@@ -37,6 +37,29 @@ class ValueTests(ConfigurationTestCase):
         self.assertEqual((loaded.dns.soa.refresh, loaded.dns.max_stale), (3600, 315_360_000.0))
         self.assertEqual(loaded.warnings, ())
 
+    def test_noCallTimeout(self) -> None:
+        """An C{rpc_client_timeout} of 0 or less does not make every call time out."""
+        for text in ("0s", "-1s"):
+            self.assertEqual(
+                self.load(f'-hcl=limits {{ rpc_client_timeout = "{text}" }}').limits.rpc_client_timeout, 3600
+            )
+
+    def test_noSnapshotInterval(self) -> None:
+        """A C{raft_snapshot_interval} of 0 or less stands for the default, not for checks without a pause."""
+        for text in ("0s", "-1s"):
+            self.assertEqual(self.load(f'-hcl=raft_snapshot_interval = "{text}"').raft.snapshot_interval, 30)
+
+    def test_negativeTimeouts(self) -> None:
+        """A negative timeout means the same as 0."""
+        for block, section, names in (
+            ("http_config", "http", ("read_timeout", "write_timeout", "idle_timeout")),
+            ("limits", "limits", ("rpc_handshake_timeout",)),
+            ("performance", "performance", ("rpc_hold_timeout",)),
+        ):
+            for name in names:
+                loaded = self.load(f'-hcl={block} {{ {name} = "-1s" }}')
+                self.assertEqual(getattr(getattr(loaded, section), name), 0, name)
+
     def test_servers(self) -> None:
         """A server stays when it is stopped."""
         loaded = self.load("-server")

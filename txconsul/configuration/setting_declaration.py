@@ -61,6 +61,8 @@ Rate = Annotated[float, Type(FLOAT, MergedValues.rate)]
 Networks = Annotated[tuple[str, ...], Type(STRINGS, MergedValues.networks)]
 CommaSeparated = Annotated[tuple[str, ...], Type(STRING)]
 SecondsByName = Annotated[Mapping[str, float], Type(STRING_MAP, durations=True)]
+#: A negative duration means the same as 0.
+TimeoutSeconds = Annotated[float, Type(DURATION, lambda values, key: max(values.duration(key), 0.0))]
 SecondOrMore = Annotated[float, Type(DURATION, partial(MergedValues.duration, low="1s"))]
 SixHoursOrMore = Annotated[float, Type(DURATION, partial(MergedValues.duration, low="6h"))]
 #: Consul's errors name some durations without their section.

@@ -18,6 +18,7 @@ from txconsul.configuration.setting_declaration import (
     Section,
     ShortlyNamedSeconds,
     Size,
+    TimeoutSeconds,
     Type,
     computed_field,
     setting,
@@ -31,6 +32,8 @@ from txconsul.sized_cache import CLIENT_BYTES, SERVER_BYTES
 _RPC_SUMMARY = "rpc.server.call"
 
 
+#: The seconds for an C{rpc_client_timeout} of 0 or less, with which Consul has no limit.
+_LONG_CALL_SECONDS = 3600.0
 #: The paths that the UI's graphs request.
 _PROMETHEUS_PATHS = ("/api/v1/query", "/api/v1/query_range")
 _Headers = Annotated[
@@ -108,11 +111,11 @@ class HTTP(Section, frozen=True, kw_only=True):
     )
     disable_http2: bool = setting("Offer only HTTP/1.1 on the HTTPS port, and no [HTTP/2](http.md#http2).")
     read_header_timeout: SecondOrMore = setting("Timeout for reading the headers of a request.", default="30s")
-    read_timeout: float = setting("Timeout for reading a whole request.", otherwise="no limit")
-    write_timeout: float = setting(
+    read_timeout: TimeoutSeconds = setting("Timeout for reading a whole request.", otherwise="no limit")
+    write_timeout: TimeoutSeconds = setting(
         "Timeout for writing a response; must exceed the wait time of blocking queries.", otherwise="no limit"
     )
-    idle_timeout: float = setting("Time after which an idle connection is closed.", otherwise="no limit")
+    idle_timeout: TimeoutSeconds = setting("Time after which an idle connection is closed.", otherwise="no limit")
 
 
 class CacheLimits(Section, frozen=True, kw_only=True):
@@ -178,7 +181,7 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     rpc_client_timeout: float = setting(
         "Timeout for an agent's RPC call to a server.", "RPCClientTimeout", "60s", reload=True
     )
-    rpc_handshake_timeout: float = setting(
+    rpc_handshake_timeout: TimeoutSeconds = setting(
         "Timeout for the first bytes of a new RPC connection.", "RPCHandshakeTimeout", "5s"
     )
     rpc_max_burst: int = setting("Burst size for `rpc_rate`.", "RPCMaxBurst", 1000, reload=True)
@@ -237,7 +240,8 @@ class LimitsSection(Section, frozen=True, kw_only=True):
         values.add_error_if(
             mode not in ("disabled", "enforcing", "permissive"), key, f"{key}: invalid mode: {quote(mode)}"
         )
-        return {"request_mode": mode}
+        timeout = values.duration("limits.rpc_client_timeout")
+        return {"request_mode": mode, "rpc_client_timeout": timeout if timeout > 0 else _LONG_CALL_SECONDS}
 
 
 class TelemetrySection(Section, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ from txconsul.configuration.setting_declaration import (
     SecondOrMore,
     Section,
     Size,
+    TimeoutSeconds,
     Unsigned,
     computed_field,
     section,
@@ -23,6 +24,8 @@ from txconsul.language.ip_addresses import parse_ip
 from txconsul.storage.defaults import SEGMENT_BYTES
 
 _MIB = 1024 * 1024
+#: The default of C{raft_snapshot_interval}. As in Consul, 0 stands for it.
+_SNAPSHOT_SECONDS = 30.0
 #: How CA providers' keys are spelled once they are configuration of the CA.
 CA_KEYS = {
     "private_key": "PrivateKey",
@@ -56,7 +59,9 @@ class Performance(Section, frozen=True, kw_only=True):
 
     raft_multiplier: int = setting("Multiplier for Raft's timeouts, 1 to 10; higher for slow machines.", "", 5, dev=1)
     leave_drain_time: float = setting("How long a leaving server still handles requests.", "LeaveDrainTime", "5s")
-    rpc_hold_timeout: float = setting("How long a request waits for a leader to be elected.", "RPCHoldTimeout", "7s")
+    rpc_hold_timeout: TimeoutSeconds = setting(
+        "How long a request waits for a leader to be elected.", "RPCHoldTimeout", "7s"
+    )
     follower_reads: bool = setting(
         "Let a follower serve default and consistent reads itself, with a read index from the leader.", default=False
     )
@@ -98,7 +103,10 @@ class RaftSettings(Section, frozen=True, kw_only=True):
         "Number of new log entries after which a server takes a snapshot.", "RaftSnapshotThreshold", 16384, reload=True
     )
     snapshot_interval: float = setting(
-        "How often a server checks whether a snapshot is due.", "RaftSnapshotInterval", "30s", reload=True
+        "How often a server checks whether a snapshot is due.",
+        "RaftSnapshotInterval",
+        f"{_SNAPSHOT_SECONDS:g}s",
+        reload=True,
     )
     trailing_logs: int = setting(
         "Number of log entries that a server keeps after a snapshot.", "RaftTrailingLogs", 10240, reload=True
@@ -135,6 +143,7 @@ class RaftSettings(Section, frozen=True, kw_only=True):
         timeouts = ("election_timeout", "heartbeat_timeout", "leader_lease_timeout")
         return {
             **{name: values.duration(f"consul.raft.{name}") * multiplier for name in timeouts},
+            "snapshot_interval": max(values.duration("raft_snapshot_interval"), 0.0) or _SNAPSHOT_SECONDS,
             "segment_bytes": values.number("raft_logstore.wal.segment_size_mb") * _MIB,
         }
 
