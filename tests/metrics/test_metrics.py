@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import IMetricSink
-from txconsul.metrics.instruments import LABELS_MAX, OTHER, RECENT, InstrumentName, RecentSample, Sample
+from txconsul.metrics.instruments import LABELS_MAX, OTHER, RECENT, InstrumentName, RecentSample, Sample, format_labels
 from txconsul.metrics.metrics import IDLE_INTERVALS_MIN, Gauge, Metrics
 from txconsul.metrics.prefix_filter import PrefixRules
 
@@ -244,3 +244,7 @@ class FamilyTests(SynchronousTestCase):
         metrics.gauges(lambda: [Gauge("unknown", nan)])
         self.assertEqual(metrics.document()["Gauges"], [{"Name": "consul.open", "Value": 1, "Labels": {"kind": "x"}}])
         self.assertEqual([one.name for one in metrics.prometheus_metrics()], ["consul.unknown", "consul.open"])
+
+    def test_labelsNotUTF8(self) -> None:
+        """Bytes that are not UTF-8 are escaped, so that two such names do not give Prometheus one series twice."""
+        self.assertEqual(format_labels((("service", "ä\udcff"),)), r'{service="ä\\udcff"}')

@@ -52,7 +52,8 @@ def format_labels(labels: Labels) -> str:
     """
     pairs = []
     for name, value in sorted(labels):
-        escaped = str(value).replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")
+        text = str(value).encode(errors="backslashreplace").decode()  # values that are not UTF-8 must stay distinct
+        escaped = text.replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")
         valid_name = name if name.isidentifier() and name.isascii() else _NOT_IN_LABEL_NAMES.sub("_", name)
         pairs.append(f'{valid_name}="{escaped}"')
     return f"{{{','.join(pairs)}}}" if pairs else ""
