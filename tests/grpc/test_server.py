@@ -133,6 +133,13 @@ class CallTests(SynchronousTestCase):
         self.client.take(number, 65_535)
         self.assertEqual(self.client.messages(number), [bytes(100_000), b"later"])
 
+    def test_slowReader(self) -> None:
+        """A congested connection stays open while the client takes data from the kernel's buffer."""
+        vars(self.client.transport)["stalled_seconds"] = lambda: 1.0
+        self.client.server.pauseProducing()
+        self.client.clock.advance(WRITE_TIMEOUT)
+        self.assertFalse(self.client.transport.disconnecting)
+
     def test_heldUp(self) -> None:
         """While the connection accepts no data, no messages are produced; after a timeout it is closed."""
         self.client.ask("/test/List", framed(b"a"))

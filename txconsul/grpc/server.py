@@ -42,6 +42,7 @@ from txconsul.http2.text_protocol import HTTP2Protocol
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.remote_address import format_address, host_of
+from txconsul.net.stream import stalled_seconds
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.steps import SLICE_SECONDS
 
@@ -341,6 +342,9 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
 
     def timeoutConnection(self) -> None:
         """See L{TimeoutMixin}: send a ping, or abort if the client does not read or has ignored the last ping."""
+        if self._is_congested and (left := WRITE_TIMEOUT - stalled_seconds(self.transport)) > 0:
+            self.setTimeout(left)
+            return
         if self._is_congested or self._ping_sent:
             self.transport.abortConnection()
             return

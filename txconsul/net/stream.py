@@ -11,6 +11,7 @@ import socket
 import struct
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from math import inf
 from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
@@ -29,7 +30,7 @@ from zope.interface import implementer
 from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.poller import IBufferedDescriptor, Poller
-from txconsul.system.sockets import acknowledge_now, limit_unsent_bytes
+from txconsul.system.sockets import acknowledge_now, limit_unsent_bytes, seconds_without_progress
 
 #: Bytes that are read from one connection in one turn.
 READ_BYTES_MAX = 1 << 16
@@ -401,6 +402,10 @@ class Stream:
         """Let the kernel take only so many bytes that it cannot send yet."""
         limit_unsent_bytes(self._socket, size)
 
+    def stalled_seconds(self) -> float:
+        """See L{txconsul.net.stream.stalled_seconds}."""
+        return seconds_without_progress(self._socket)
+
     def getTcpNoDelay(self) -> bool:
         return bool(self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))
 
@@ -421,6 +426,15 @@ def limit_kernel_buffer(transport: object, size: int = SEND_BYTES_MAX) -> None:
     """
     if (method := getattr(transport, "limit_kernel_buffer", None)) is not None:
         method(size)
+
+
+def stalled_seconds(transport: object) -> float:
+    """
+    Return for how long the peer has taken no data; infinite if the transport cannot tell. A long pause of a producer
+    does not show that: it ends only after the peer has read a third of the kernel's buffer, which can have megabytes.
+    """
+    method = getattr(transport, "stalled_seconds", None)
+    return inf if method is None else float(method())
 
 
 def reset_if_cut(transport: object) -> None:

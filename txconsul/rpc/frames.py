@@ -21,6 +21,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.stream import stalled_seconds
 from txconsul.steps import SLICE_SECONDS
 from txconsul.yamux.connection import WRITE_TIMEOUT
 
@@ -219,6 +220,8 @@ class FrameConnection(TimeoutMixin, Protocol):
         """See L{TimeoutMixin}: nothing could be sent in time."""
         if self.is_closed:
             self.transport.abortConnection()
+        elif (left := WRITE_TIMEOUT - stalled_seconds(self.transport)) > 0:
+            self.setTimeout(left)
         else:
             self.close("the other side does not read")
 

@@ -9,8 +9,10 @@ from __future__ import annotations
 import errno
 import os
 import socket
+import struct
 import sys
 from contextlib import suppress
+from math import inf
 
 from txconsul.system import IS_LINUX
 
@@ -35,6 +37,8 @@ _BUFFER_BYTES_MIN = 1 << 16
 _TCP_QUICKACK: int | None = getattr(socket, "TCP_QUICKACK", None)
 #: A Python that was built with old headers of Linux has no name for it.
 _TCP_NOTSENT_LOWAT: int | None = 25 if IS_LINUX else getattr(socket, "TCP_NOTSENT_LOWAT", None)
+#: Of Linux's C{tcp_info}: C{tcpi_snd_mss}, and the milliseconds C{tcpi_last_data_sent} and C{tcpi_last_ack_recv}.
+_TCP_PROGRESS = struct.Struct("=16xI24xI8xI")
 
 
 def set_keepalive(tcp_socket: socket.socket, seconds: int, probes: int) -> None:
@@ -57,6 +61,17 @@ def limit_unsent_bytes(connected: socket.socket, size: int) -> None:
     if _TCP_NOTSENT_LOWAT is not None:
         with suppress(OSError):  # it is a unix socket, or closed
             connected.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, size)
+
+
+def seconds_without_progress(connected: socket.socket) -> float:
+    """Return for how long the kernel has sent no data or received no acknowledgement; infinite if it does not say."""
+    if sys.platform == "linux" and IS_LINUX:
+        with suppress(OSError, struct.error):  # it is a unix socket, or closed
+            info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_PROGRESS.size)
+            segment_bytes, *milliseconds = _TCP_PROGRESS.unpack(info)
+            if segment_bytes:  # a sandbox may leave the fields empty
+                return float(max(milliseconds)) / 1000
+    return inf
 
 
 def may_be_listening(stream_socket: socket.socket) -> bool:

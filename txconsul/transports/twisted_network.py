@@ -31,7 +31,7 @@ from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX, ReactorNetwork
-from txconsul.system.sockets import limit_unsent_bytes, set_datagram_buffers
+from txconsul.system.sockets import limit_unsent_bytes, seconds_without_progress, set_datagram_buffers
 
 
 class TwistedNetwork(ReactorNetwork):
@@ -123,6 +123,10 @@ class _TCPConnection(_Connection):
     def limit_kernel_buffer(self, size: int) -> None:
         """See L{txconsul.net.stream.limit_kernel_buffer}."""
         limit_unsent_bytes(self.getHandle(), size)
+
+    def stalled_seconds(self) -> float:
+        """See L{txconsul.net.stream.stalled_seconds}."""
+        return seconds_without_progress(self.getHandle())
 
     def getPeer(self) -> IAddress:
         return _unmap(super().getPeer())

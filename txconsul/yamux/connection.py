@@ -21,6 +21,7 @@ from zope.interface import implementer
 
 from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.stream import stalled_seconds
 from txconsul.steps import SLICE_SECONDS
 from txconsul.yamux.session import (
     Broken,
@@ -331,5 +332,8 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self.discard()
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}: the other side does not read."""
-        self.transport.abortConnection()
+        """See L{TimeoutMixin}: abort if the other side does not read."""
+        if not self._closing and (left := WRITE_TIMEOUT - stalled_seconds(self.transport)) > 0:
+            self.setTimeout(left)
+        else:
+            self.transport.abortConnection()

@@ -499,6 +499,16 @@ class SnapshotTests(TransportTestCase):
         """Let the connection accept one more piece."""
         wire.producer.resumeProducing()
 
+    def test_slowReader(self) -> None:
+        """The transfer lasts as long as the other server takes data from the kernel's buffer."""
+        done, _ = self.start()
+        last_progress = self.clock.seconds() + 60
+        vars(self.connect())["stalled_seconds"] = lambda: max(0, self.clock.seconds() - last_progress)
+        self.clock.advance(60)
+        self.assertNoResult(done)
+        self.clock.advance(60)
+        self.failureResultOf(done, Unavailable)
+
     def test_sent(self) -> None:
         """The data is sent with flow control; then the sender waits for the response."""
         done, stream = self.start()

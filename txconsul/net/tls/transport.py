@@ -37,7 +37,7 @@ from zope.interface import implementer
 
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.stream import Stream, limit_kernel_buffer
+from txconsul.net.stream import Stream, limit_kernel_buffer, stalled_seconds
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.records import RECORD_BYTES_MAX, records_of
 
@@ -407,6 +407,10 @@ class TLSTransport:
     def limit_kernel_buffer(self, size: int) -> None:
         """See L{Stream.limit_kernel_buffer}."""
         limit_kernel_buffer(self.transport, size)
+
+    def stalled_seconds(self) -> float:
+        """See L{txconsul.net.stream.stalled_seconds}."""
+        return stalled_seconds(self.transport)
 
     def getHandle(self) -> SSL.Connection:
         """OpenSSL's connection."""

@@ -14,6 +14,7 @@ from twisted.python.failure import Failure
 from txconsul.driver import Alarm
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.stream import stalled_seconds
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message
 from txconsul.rpc.pieces import PieceWriter
 from txconsul.rpc.raft.append_pipeline import Dial
@@ -133,7 +134,10 @@ class SnapshotSender(Protocol):
     # ---- the end ----
 
     def _on_timeout(self) -> None:
-        self.end(Failure(Unavailable(f"no progress within {self._timeout:g} s")))
+        if (left := self._timeout - stalled_seconds(self.transport)) > 0:
+            self._alarm.start(left)
+        else:
+            self.end(Failure(Unavailable(f"no progress within {self._timeout:g} s")))
 
     def end(self, reason: Failure) -> None:
         """Abort the transfer, if it is not complete."""
