@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 from OpenSSL import crypto
+from twisted.internet.defer import CancelledError
 from twisted.internet.interfaces import IHalfCloseableProtocol
 from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.internet.ssl import CertificateOptions
@@ -15,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
 from tests.net.tls.issued import CA, SERVER
+from txconsul.net.http.http1 import HTTPClientProtocol
 from txconsul.net.memory import Wire
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS
@@ -79,7 +81,7 @@ class Plain(Protocol):
 class HalvesTests(SynchronousTestCase):
     """Both sides, connected without sockets."""
 
-    def connect(self, server: Protocol, client: Protocol) -> None:
+    def connect(self, server: Protocol, client: Protocol) -> Clock:
         """Let them talk."""
         clock = Clock()
         wire = Wire(clock, Random(1))
@@ -98,6 +100,18 @@ class HalvesTests(SynchronousTestCase):
         for _ in range(200):
             clock.advance(0.01)
         self.assertEqual(clock.getDelayedCalls(), [])
+        return clock
+
+    def test_cancelledRequest(self) -> None:
+        """The connection of a cancelled HTTP request ends, although its server does not read."""
+        server: Any = Plain()
+        client: Any = HTTPClientProtocol()
+        clock = self.connect(server, client)
+        server.transport.pauseProducing()
+        response = client.request(b"GET / HTTP/1.1\r\n\r\n").addTimeout(1, clock, lambda result, _: result)
+        clock.pump([1, 1])
+        self.failureResultOf(response, CancelledError)
+        self.assertTrue(client.transport.transport.is_lost)
 
     def test_answerAfterTheEnd(self) -> None:
         """Data that is written before the end of the handshake arrives and is answered, also after a half-close."""

@@ -17,6 +17,7 @@ from txconsul.errors import PeerMisbehaved
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.response import Response as Response
 from txconsul.net.http.response_reader import ResponseReader
+from txconsul.net.tls.transport import TLSTransport
 
 
 class HTTPClientProtocol(Protocol):
@@ -62,7 +63,9 @@ class HTTPClientProtocol(Protocol):
     def close(self) -> None:
         """Close the connection."""
         self.usable = False
-        if self.transport is not None:
+        if self._response is not None and isinstance(self.transport, TLSTransport):
+            self.transport.abortConnection()  # an orderly close would wait for the server, which may hang
+        elif self.transport is not None:
             self.transport.loseConnection()
 
     def dataReceived(self, data: bytes) -> None:
