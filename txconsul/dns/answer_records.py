@@ -33,7 +33,7 @@ from txconsul.dns.message import (
     lower_name,
 )
 from txconsul.dns.query_names import ParsedName, Zone, address_of, parse, parse_parent
-from txconsul.dns.settings import DNSSettings, ServiceTTLs
+from txconsul.dns.settings import DNSSettings, ServiceTTLs, valid_ttl
 from txconsul.dns.truncation import Room
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError, drop_frames
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
@@ -371,6 +371,6 @@ def datacenter_of(settings: DNSSettings, lookup: ParsedName) -> str:
 def _parse_ttl(duration: str) -> int:
     """Whole seconds of a duration; 0 if it is invalid."""
     try:
-        return parse_duration(duration) // SECOND
+        return valid_ttl(parse_duration(duration) // SECOND)
     except BadDuration:
         return 0

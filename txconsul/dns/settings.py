@@ -60,6 +60,11 @@ class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):
         return Zone(_lowercase_name(self.domain), _lowercase_name(self.alternative))
 
 
+def valid_ttl(seconds: float) -> int:
+    """Return the nearest TTL that a record can have (RFC 2181 8)."""
+    return min(max(int(seconds), 0), 0x7FFFFFFF)
+
+
 def _lowercase_name(domain: str) -> Name:
     return make_name(domain.lower())
 

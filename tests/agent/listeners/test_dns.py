@@ -38,6 +38,17 @@ class SettingsTests(ConfigurationTestCase):
         self.assertEqual((settings.node_ttl, settings.service_ttl, settings.soa_minimum), (90, {"web": 60, "*": 2}, 7))
         self.assertTrue(settings.only_passing)
 
+    def test_zeroTimeout(self) -> None:
+        """A timeout of 0 stands for the default."""
+        hcl = 'data_dir = "d" bind_addr = "127.0.0.1" dns_config { recursor_timeout = "0s" }'
+        self.assertEqual(dns_settings(self.load(hcl=hcl)).recursor_timeout, 2.0)
+
+    def test_ttlOutOfRange(self) -> None:
+        """A TTL that no record can have becomes the nearest valid one."""
+        hcl = 'data_dir = "d" bind_addr = "127.0.0.1" dns_config { node_ttl = "-1s" service_ttl { a = "2000000h" } }'
+        settings = dns_settings(self.load(hcl=hcl))
+        self.assertEqual((settings.node_ttl, settings.service_ttl), (0, {"a": 2**31 - 1}))
+
     def test_recursors(self) -> None:
         """IPv4 and IPv6 addresses with and without a port; host names are resolved."""
         for text, found in (

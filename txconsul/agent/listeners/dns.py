@@ -11,7 +11,7 @@ from txconsul.agent.reloadable import Change, Part
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
-from txconsul.dns.settings import DNSSettings
+from txconsul.dns.settings import DNSSettings, valid_ttl
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.language.ip_addresses import parse_ip
@@ -23,6 +23,8 @@ from txconsul.sized_cache import Budget
 
 #: The default port of DNS servers.
 DNS_PORT = 53
+#: The timeout for a C{recursor_timeout} of 0, as in Consul.
+RECURSOR_SECONDS = 2.0
 
 
 def recursor_address(address: str) -> tuple[str, int]:
@@ -61,8 +63,8 @@ def dns_settings(configuration: AgentConfiguration) -> DNSSettings:
         dual_stack=configuration.is_dual_stack,
         domain=configuration.domain,
         alternative=configuration.alt_domain,
-        node_ttl=int(settings.node_ttl),
-        service_ttl={name: int(ttl) for name, ttl in settings.service_ttl.items()},
+        node_ttl=valid_ttl(settings.node_ttl),
+        service_ttl={name: valid_ttl(ttl) for name, ttl in settings.service_ttl.items()},
         only_passing=settings.only_passing,
         node_meta_txt=settings.node_meta_txt,
         allow_stale=settings.allow_stale,
@@ -79,7 +81,7 @@ def dns_settings(configuration: AgentConfiguration) -> DNSSettings:
         soa_expire=settings.soa.expire,
         soa_minimum=settings.soa.min_ttl,
         recursors=tuple([recursor_address(address) for address in settings.recursors]),
-        recursor_timeout=settings.recursor_timeout,
+        recursor_timeout=settings.recursor_timeout or RECURSOR_SECONDS,
         recursor_random=settings.recursor_strategy == "random",
     )
 
