@@ -65,6 +65,16 @@ class ConnectingTests(SynchronousTestCase):
             self.assertEqual((factory.numPorts, self.reactor.readers, self.reactor.getDelayedCalls()), (0, set(), []))
             self.be_slow()
 
+    def test_connectedToItself(self) -> None:
+        """A socket that has got the port of its destination as its own is replaced."""
+        looped, replacement = mock.MagicMock(), mock.MagicMock()
+        looped.connect_ex.return_value, looped.getsockname.return_value = 0, self.listener.getsockname()
+        replacement.connect_ex.return_value = replacement.getsockopt.return_value = errno.ECONNREFUSED
+        with mock.patch("socket.socket", side_effect=[looped, replacement]):
+            connected = self.connect(Nobody())
+        self.finish()
+        self.failureResultOf(connected, ConnectionRefusedError)
+
     def test_errors(self) -> None:
         """The errors are those of Twisted's endpoints."""
         with socket.socket() as closed:

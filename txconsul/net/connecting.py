@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import socket
+import struct
 from typing import NamedTuple
 
 from twisted.internet.abstract import isIPAddress, isIPv6Address
@@ -83,7 +84,7 @@ class ConnectionAttempt:
 
     def _connect(self) -> bool:
         """Return whether the socket is connected already, as it usually is to a port of this machine."""
-        family, _, _, source = self._destination
+        family, address, _, source = self._destination
         self._socket = new_socket = socket.socket(family)
         new_socket.setblocking(False)
         new_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -92,7 +93,13 @@ class ConnectionAttempt:
                 new_socket.bind((source, 0))
             except OSError as error:
                 raise ConnectBindError(error.errno, error.strerror) from None
-        return self._is_connected() or self._is_connected()
+        is_connected = self._is_connected() or self._is_connected()
+        if not is_connected or new_socket.getsockname()[:2] != address:
+            return is_connected
+        # The system has chosen the closed port as the source, and connected the socket to itself.
+        with new_socket:  # the next one gets another port, and a reset frees this one at once
+            new_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            return self._connect()
 
     def _is_connected(self) -> bool:
         """The first call starts to connect; later ones only ask for the state. @raise OSError: it has failed."""
