@@ -51,6 +51,15 @@ class ValueTests(SynchronousTestCase):
         for text in ("x = <<EOF \t\n one\nEOF\n", "x = <<EOF\n one\nEOF  \n", "x = <<EOF\n one\nEOF"):
             self.assertEqual(parse(text), {"x": " one\n"}, text)
 
+    def test_escapedBytes(self) -> None:
+        """Escaped bytes are read as UTF-8, or as Latin-1 if they are not valid in it."""
+        self.assertEqual(parse(r'x = "\xc3\xa9 \303\251 \xe9 \\xc3\xa9"')["x"], "é é é \\xc3©")
+
+    def test_emptyLinesInHeredoc(self) -> None:
+        """Empty lines are read once. A search from each of them to the last one would take an hour."""
+        lines = "\n" * 1_000_000 + "a\n\n"
+        self.assertEqual(parse(f"x = <<EOF\n{lines}EOF\n"), {"x": lines})
+
     def test_comments(self) -> None:
         """Three kinds of comments are allowed between all tokens."""
         self.assertEqual(parse("# a\nx = /* b */ 1 // c\n/* d\n e */ y = 2 # f"), {"x": 1, "y": 2})

@@ -91,6 +91,10 @@ class MatchTests(SynchronousTestCase):
         self.check("(?i)^[[:lower:]]$", ["A"], ["1"])
         self.check("(?i)^\u03a3$", ["\u03c3", "\u03c2"], ["s"])
 
+    def test_dotlessI(self) -> None:
+        """The dotless i is no other case of I."""
+        self.check("(?i)^ADMIN$", ["admin"], ["adm\u0131n"])
+
     def test_escapes(self) -> None:
         """Escapes for characters, and for whole strings."""
         self.check(r"^\x41\x{1F600}\101\n\t\.\\\-$", ["A😀A\n\t.\\-"], [])
@@ -206,6 +210,16 @@ class PropertyTests(SynchronousTestCase):
         self.assertLess(allowance.spent, WORK_MAX + PROGRAM_MAX)
         allowance.refill()
         self.assertFalse(other.search("ab"))
+
+    def test_noCycles(self) -> None:
+        """The states of a cleared cache or a dropped pattern do not refer to each other."""
+        patterns = [Pattern("a*b", Allowance())]
+        for drop in (lambda: patterns[0].forget()), patterns.clear:
+            patterns[0].search("aaa")
+            state = patterns[0]._first.steps["a"]
+            self.assertIs(state.steps["a"], state)
+            drop()
+            self.assertEqual(state.steps, {})
 
     def test_memory(self) -> None:
         """The number of cached steps is limited, however many characters there are."""

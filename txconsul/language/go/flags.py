@@ -185,7 +185,7 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
     Parse the flags at the start of C{arguments}.
 
     @raise FlagError: an unknown flag, a missing value, or an invalid value.
-    @raise HelpWanted: C{-h} or C{-help}, if no flag has that name.
+    @raise HelpRequested: C{-h} or C{-help}, if no flag has that name.
     """
     known: dict[str, Flag] = {}
     values: dict[str, object] = {}

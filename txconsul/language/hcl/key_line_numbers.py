@@ -112,7 +112,7 @@ def _find_member(text: str, opening: int, name: str) -> int:
 
 
 def _find_element(text: str, opening: int, index: int) -> int:
-    """Return the position of an element in the list that starts here, or -1."""
+    """Return the position of an element in the list that starts here, or else that of the list."""
     depth = 0
     for token in _JSON.finditer(text, opening):
         word = token[0]

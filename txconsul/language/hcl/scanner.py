@@ -228,7 +228,7 @@ class Scanner:
         if not anchor:
             self._fail("zero-length heredoc anchor", match.start(3))
         # editors may leave spaces after an anchor, which are ignored
-        closing = re.compile(rf"^[ \t\n\v\f\r]*{re.escape(anchor)}[ \t\r]*(?:\n|\Z)", re.MULTILINE)
+        closing = re.compile(rf"^[ \t\v\f\r]*{re.escape(anchor)}[ \t\r]*(?:\n|\Z)", re.MULTILINE)
         closing_match = closing.search(text, match.end())
         if closing_match is None:
             self._fail("heredoc not terminated", len(text))

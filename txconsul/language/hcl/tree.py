@@ -233,7 +233,11 @@ def _key_text(token: Token) -> str:
     return _unquote(token) if token.kind == "STRING" else token.text
 
 
-_ESCAPED = re.compile(r'\\([abfnrtv\\"]|[0-7]{3}|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})')
+#: Escaped bytes beyond ASCII in a row, or in a group any other escape.
+_ESCAPED = re.compile(
+    r"(?:\\x[89a-fA-F][0-9a-fA-F]|\\[23][0-7]{2})+"
+    r'|\\([abfnrtv\\"]|[0-7]{3}|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})'
+)
 _SIMPLE = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "\\": "\\", '"': '"'}
 
 
@@ -259,7 +263,16 @@ def _unquote(token: Token) -> str:
 
 def unescaped(text: str, token: Token) -> str:
     """Replace Go's escapes in a part of a token."""
-    return _ESCAPED.sub(lambda match: _unescape(match[1], token), text)
+    return _ESCAPED.sub(lambda match: _unescape(match[1], token) if match[1] else _decode_bytes(match[0]), text)
+
+
+def _decode_bytes(escapes: str) -> str:
+    """Return the text of escaped bytes: as UTF-8, like Go, or else as Latin-1."""
+    latin = escapes.encode().decode("unicode_escape")
+    try:
+        return latin.encode("latin-1").decode()
+    except UnicodeDecodeError:
+        return latin
 
 
 def _unescape(escape: str, token: Token) -> str:

@@ -93,6 +93,7 @@ class Pattern(CompiledPattern[Never]):
     """
 
     def __init__(self, pattern: str, allowance: Allowance, size_max: int = PROGRAM_MAX) -> None:
+        self._states: dict[tuple[tuple[int, ...], str], _State] = {}
         if len(pattern) > PATTERN_MAX:
             raise BadRegexp("expression too large", pattern)
         super().__init__(pattern, size_max)
@@ -125,11 +126,19 @@ class Pattern(CompiledPattern[Never]):
 
     def forget(self) -> None:
         """Clear the cached states."""
-        self._states: dict[tuple[tuple[int, ...], str], _State] = {}
+        self._drop_states()
         self.kept = 0
         self._first = _State((self._start,), "")
 
+    def __del__(self) -> None:
+        self._drop_states()
+
     # ---- states ----
+
+    def _drop_states(self) -> None:
+        """Remove the states and their cycles, which an agent would not free once they are frozen."""
+        while self._states:
+            self._states.popitem()[1].steps.clear()
 
     def _step(self, state: _State, letter: str) -> _State:
         """Make and cache the state after a character."""

@@ -187,7 +187,7 @@ def _cases(letter: str) -> Collection[str]:
     """Return the letter in upper, lower and title case."""
     low = letter.casefold()
     cases = {letter, letter.lower(), letter.upper(), letter.title(), low, low.upper(), _MORE_CASES.get(low, letter)}
-    return {variant for variant in cases if len(variant) == 1}
+    return {variant for variant in cases if len(variant) == 1 and variant.casefold() == low}  # not I for a dotless i
 
 
 def children(node: Node) -> tuple[Node, ...]:
