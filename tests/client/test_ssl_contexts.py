@@ -65,6 +65,12 @@ class VerifierTests(SynchronousTestCase):
             with context.wrap_socket(near) as caller:
                 return caller.getpeercert()
 
+    def test_commentInRoot(self):
+        """An operator's root may have any text around it."""
+        self.credentials.roots = "# Müller\n".encode() + self.credentials.roots
+        self.server = server_context(self.credentials, ["http/1.1"])
+        self.assertIn(("URI", WEB), self.by_buffers("web")["subjectAltName"])
+
     def test_rightService(self):
         for connect in self.by_buffers, self.by_socket:
             self.assertIn(("URI", WEB), connect("web")["subjectAltName"])

@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, Mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.waiting import eventually_in_asyncio
+from txconsul.client.mesh import request_matchers
 from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.web import guarded_app
@@ -52,6 +53,30 @@ class GuardedAppTests(SynchronousTestCase):
             await eventually_in_asyncio(lambda: self.connection.abort.called)
 
         asyncio.run(run())
+
+    def set_patterns(self, patterns):
+        permissions = [{"Action": "allow", "HTTP": {"PathRegex": pattern}} for pattern in patterns]
+        rules = IntentionRules("web", [{"SourceName": "shop", "Permissions": permissions}], False)
+        self.inbound.present.return_value = self.inbound.present()[0], rules
+
+    def test_unsupportedPattern(self):
+        """A pattern that only Envoy can compile is a denial, and does not end the review of WebSockets."""
+
+        async def run():
+            await self.request("websocket")
+            self.set_patterns([r"/\p{Latin}+"])
+            await eventually_in_asyncio(lambda: self.connection.abort.called or self.guarded._reviewing.done())
+            self.connection.abort.assert_called()
+
+        asyncio.run(run())
+
+    def test_manyPatterns(self):
+        """A permission is not compiled again for each later one."""
+        compiling = Mock(wraps=request_matchers._whole_text_pattern)
+        self.patch(request_matchers, "_whole_text_pattern", compiling)
+        self.set_patterns([f"/{number}" for number in range(20)])
+        asyncio.run(self.request("http"))
+        self.assertEqual(compiling.call_count, 2 * 20)  # for the path as it is sent, and decoded
 
     def test_closedWebSocket(self):
         """A closed WebSocket is forgotten."""

@@ -62,9 +62,10 @@ def any_matcher(permissions: Sequence[Mapping[str, Any]], *, for_decoded_path: b
     It raises L{TooCostly<txconsul.language.regexp.matching.TooCostly>} if the patterns take too long.
 
     @param for_decoded_path: the request's path is decoded, so decode the exact paths and prefixes too.
-    @raise InvalidRequest: a pattern is not valid.
+    @raise BadRegexp: a pattern is not valid, or only Envoy supports it.
     """
-    matchers = [_matcher(permission, for_decoded_path) for permission in permissions]
+    made: dict[int, Matcher] = {}
+    matchers = [_matcher(permission, for_decoded_path, made) for permission in permissions]
 
     def matches(request: JudgedRequest) -> bool:
         _allowance.refill()
@@ -74,16 +75,23 @@ def any_matcher(permissions: Sequence[Mapping[str, Any]], *, for_decoded_path: b
     return matches
 
 
-def _matcher(permission: Mapping[str, Any], for_decoded_path: bool) -> Matcher:
+def _matcher(permission: Mapping[str, Any], for_decoded_path: bool, made: dict[int, Matcher]) -> Matcher:
+    """Return the matcher of a permission. It is made only once, although all later permissions contain its negation."""
+    if id(permission) not in made:
+        made[id(permission)] = _new_matcher(permission, for_decoded_path, made)
+    return made[id(permission)]
+
+
+def _new_matcher(permission: Mapping[str, Any], for_decoded_path: bool, made: dict[int, Matcher]) -> Matcher:
     ((kind, value),) = permission.items()
     match kind:
         case "any":
             return lambda request: True
         case "not_rule":
-            negated = _matcher(value, for_decoded_path)
+            negated = _matcher(value, for_decoded_path, made)
             return lambda request: not negated(request)
         case "and_rules":
-            parts = [_matcher(rule, for_decoded_path) for rule in value["rules"]]
+            parts = [_matcher(rule, for_decoded_path, made) for rule in value["rules"]]
             return lambda request: all(part(request) for part in parts)
         case "url_path":
             is_path = _string_matcher(value["path"], for_decoded_path)

@@ -17,6 +17,7 @@ from txconsul.client.mesh.request_matchers import JudgedRequest, Matcher, any_ma
 from txconsul.codec.json import from_json
 from txconsul.connect.spiffe import DEFAULT, ServiceID
 from txconsul.errors import InvalidRequest
+from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.mesh.intentions import Intention
 from txconsul.xds.builders.jwt_requirements import providers_of
 from txconsul.xds.builders.path_normalization import HAS_DOT_SEGMENT
@@ -101,7 +102,7 @@ class IntentionRules:
             as_sent, as_decoded = matchers
             if self.default_allow in (as_sent(request), *map(as_decoded, _as_applications_see(request))):
                 return "the permissions of its intention do not allow the request"
-        except InvalidRequest as error:
+        except (InvalidRequest, BadRegexp) as error:
             return f"its intention cannot be applied: {error}"
         return ""
 

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.errors import TxconsulError, Unavailable
+from txconsul.language.pem import certificate_blocks
 from txconsul.net.tls.contexts import CIPHER_SUITES, TLSLimits
 from txconsul.system.private_files import private_file
 from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
@@ -66,7 +67,7 @@ def server_context(credentials: MeshCredentials, protocols: list[str]) -> ssl.SS
 
 def _load(credentials: MeshCredentials, direction: str, context: ssl.SSLContext) -> None:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    context.load_verify_locations(cadata=credentials.roots.decode())
+    context.load_verify_locations(cadata=b"".join(certificate_blocks(credentials.roots)).decode())  # only ASCII
     with private_file(b"\n".join(credentials.leaf)) as path:
         context.load_cert_chain(path)
     _apply(credentials.requirements.limits(direction), context)
