@@ -23,6 +23,15 @@ class Settings:
     colour: str = "red"
 
 
+@dataclass
+class Nested:
+    """Settings in several folders."""
+
+    pool: Settings | None = None
+    limits: dict[str, int] | None = None
+    fallback: Nested | None = None
+
+
 class RightsTests(SynchronousTestCase):
     """A server that denies everything without a token."""
 
@@ -103,6 +112,27 @@ class RightsTests(SynchronousTestCase):
             self.permit("")
             self.put("/v1/kv/web/workers", "8")
             self.assertRaises(Refused, self.cluster.result, kv.watch_config("web/").__anext__(), 1)
+
+    def test_nestedSettingsWithoutPermission(self) -> None:
+        """A key in an inner folder that may not be read does not get its default either."""
+        folder = 'key_prefix "web/" { policy = "read" }'
+        for key in "pool/workers", "pool/colour", "limits/a", "unused":
+            self.put(f"/v1/kv/web/{key}", "8")
+        self.permit(folder + ' key "web/unused" { policy = "deny" }')
+        kv = self.program(token=self.token).client.kv
+        complete = self.cluster.result(kv.watch_config("web/", Nested).__anext__())
+        self.assertEqual(complete, Nested(Settings(8, "8"), {"a": 8}))
+        for denied in 'key "web/pool/workers"', 'key_prefix "web/pool/"', 'key_prefix "web/limits/"':
+            self.permit(f'{folder} {denied} {{ policy = "deny" }}')
+            self.assertRaises(Refused, self.cluster.result, kv.watch_config("web/", Nested).__anext__(), 1)
+
+    def test_nestedSettingsAsJSON(self) -> None:
+        """A field whose key has JSON needs no permission for the keys below it."""
+        for key, value in {"pool": '{"workers": 8}', "limits": "{}", "fallback": "null", "unused": "1"}.items():
+            self.put(f"/v1/kv/web/{key}", value)
+        self.permit(" ".join(f'key "web/{key}" {{ policy = "read" }}' for key in ("pool", "limits", "fallback")))
+        watch = self.program(token=self.token).client.kv.watch_config("web/", Nested)
+        self.assertEqual(self.cluster.result(watch.__anext__()), Nested(Settings(8), {}))
 
     def test_instancesWithoutPermission(self) -> None:
         """A watch does not report that all instances are gone when they may no longer be read."""

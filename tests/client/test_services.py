@@ -304,6 +304,12 @@ class RegistrationTests(ClientTestCase):
         self.result(registration.close())
         self.assertEqual(self.cluster["server1"].ask("GET", "/v1/agent/services").json(), {})
 
+    def test_longTTL(self) -> None:
+        """A TTL of a month is sent without an exponent, which agents refuse."""
+        self.hold(self.program, ttl=30 * 86400)
+        self.cluster.advance(5)
+        self.assertEqual(self.healthy(), ["web-80"])
+
 
 class _Listener:
     """An endpoint on the simulated network."""

@@ -56,6 +56,11 @@ class AttemptTests(SynchronousTestCase):
         for error in (httpx.ConnectError, httpx.ConnectTimeout):
             self.assertEqual(len(set(self.hosts(error, "POST", content=iter([b"a"])))), 3)
 
+    def test_invalidAddress(self) -> None:
+        """An address that cannot be in a URL counts as a failed connection."""
+        with self.assertRaises(httpx.ConnectError):
+            _for_instance(httpx.Request("POST", WEB), self.attempts("POST"), ("10.0.0.1:80", 80))
+
     def test_sent(self) -> None:
         """A request that was sent is repeated only without an effect, and with a body in memory."""
         for error in (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError):

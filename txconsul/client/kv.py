@@ -289,8 +289,13 @@ class _MissingKeys:
     def _missing_fields(self, keys: set[str]) -> set[str]:
         if not self._fields:
             return {self._folder} if self._folder and not keys else set()
-        present = {key.removeprefix(self._folder).partition("/")[0] for key in keys}
-        return {self._folder + field for field in self._fields if field not in present}
+        names = [key.removeprefix(self._folder) + "/" for key in keys]
+
+        def is_present(path: str) -> bool:
+            """Return whether a field has a key, keys below it, or may be in the JSON of a key above it."""
+            return any(name.startswith(path) or path.startswith(name) for name in names)
+
+        return {self._folder + field for field in self._fields if not is_present(field.removesuffix("/") + "/")}
 
 
 def _path(key: str) -> str:

@@ -54,7 +54,7 @@ class Registration(Block[Mode]):
         self.id = str(definition["ID"])
         super().__init__(connection, f"the registration of service {self.id!r}")
         self._check_id = f"service:{self.id}"
-        self._check = {"CheckID": self._check_id, "Name": "The program runs", "TTL": f"{ttl:g}s"}
+        self._check = {"CheckID": self._check_id, "Name": "The program runs", "TTL": f"{ttl:.10g}s"}
         self._definition = definition
         self._status, self._reason = "passing", ""
         self._sending: Limit  # one status at a time, so that an old one cannot arrive after a new one

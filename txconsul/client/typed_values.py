@@ -12,6 +12,7 @@ import logging
 import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import PurePath
 from types import NoneType
@@ -35,7 +36,7 @@ class ConfigDecoder:
     """
     Converts the values for one watch, and warns once of each key that matches no field.
 
-    @ivar field_names: the keys or folders that the type expects in the folder; none for a C{dict}.
+    @ivar field_names: the keys or folders that the type expects in the folder, at any depth; none for a C{dict}.
 
     >>> ConfigDecoder("web/", dict[str, int]).decode({"a": b"1\\n", "b/c": b"2"})
     {'a': 1, 'b/c': 2}
@@ -61,7 +62,7 @@ class ConfigDecoder:
             except TypeError as error:
                 raise TypeError(f"kind is not supported: {error}") from None
         records = filter(types.is_record, members)
-        self.field_names = list(dict.fromkeys(item.names[0] for record in records for item in types.fields_of(record)))
+        self.field_names = list(dict.fromkeys(name for record in records for name in _field_names(record, ())))
 
     def decode(self, data: bytes | Mapping[str, bytes] | None) -> object:
         """
@@ -106,6 +107,19 @@ class ConfigDecoder:
             _log.warning("configuration %r: key %r matches no field%s", self._name, key, hint)
         if len(new) > WARNINGS_MAX:
             _log.warning("configuration %r: %d more keys match no field", self._name, len(new) - WARNINGS_MAX)
+
+
+def _field_names(record: object, outer: tuple[object, ...]) -> Iterator[str]:
+    """Yield the keys of a record and its inner ones, and the folders of mappings. No type is followed into itself."""
+    outer = (*outer, get_origin(record) or record)
+    for item in types.fields_of(record):
+        yield item.names[0]
+        with suppress(NameError):  # an incomplete inner class is an error only when it has keys
+            for member in types.data_types(item.kind):
+                if types.is_mapping(member):
+                    yield f"{item.names[0]}/"
+                elif types.is_record(member) and (get_origin(member) or member) not in outer:
+                    yield from (f"{item.names[0]}/{name}" for name in _field_names(member, outer))
 
 
 class _Invalid(Exception):

@@ -86,6 +86,11 @@ class AdapterTests(ProcessTestCase):
             [response.url, response.request.url], ["http://me:secret@v1.web.service.consul:80/a%2Fb?c"] * 2
         )
 
+    def test_invalidAddress(self) -> None:
+        """After an instance whose address cannot be in a URL, the next one gets the request."""
+        self.register(Address("127.0.0.1:80", 80), self.instance().address)
+        self.assertEqual(self.send("POST").status_code, 200)
+
     def test_redirects(self) -> None:
         """A relative redirect stays at the service's name, and one to another service has that host."""
         places = {"/": "/moved", "/moved": "http://db.service.consul/last"}

@@ -110,9 +110,11 @@ def _next_address(attempts: Attempts, error: httpx.TransportError) -> Address:
 def _for_instance(request: httpx.Request, attempts: Attempts, address: Address) -> tuple[httpx.Request, PoolName]:
     """Return the request for an instance, and the name of its pool."""
     name = attempts.tls_name and (request.extensions.get("sni_hostname") or attempts.tls_name)
+    with _raising(httpx.ConnectError, request, instead_of=httpx.InvalidURL):
+        url = request.url.copy_with(scheme=attempts.scheme, host=address[0], port=address[1])
     attempt = httpx.Request(
         request.method,
-        request.url.copy_with(scheme=attempts.scheme, host=address[0], port=address[1]),
+        url,
         headers=request.headers,  # with the Host of the original URL
         stream=request.stream,
         extensions={**request.extensions, "sni_hostname": name} if name else request.extensions,

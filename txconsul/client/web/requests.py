@@ -146,6 +146,10 @@ def _for_instance(request: requests.PreparedRequest, attempts: Attempts, address
     """Return a copy for an instance. The session makes redirects from the original, which must not get a C{Host}."""
     attempt = request.copy()
     attempt.url = f"{attempts.scheme}://{join_address(*address)}{request.path_url}"
+    try:
+        urlsplit(attempt.url).port  # noqa: B018
+    except ValueError as error:
+        raise requests.ConnectionError(ConnectTimeoutError(f"the instance's address is invalid: {error}")) from None
     attempt.headers.setdefault("Host", urlsplit(request.url or "").netloc.rpartition("@")[2])
     attempt.headers.pop("Proxy-Authorization", None)  # at a redirect, the session adds the password of HTTP_PROXY
     attempts.add_headers(attempt.headers)
