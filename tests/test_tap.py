@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import chdir
 from pathlib import Path
+from unittest.mock import Mock
 
 from twisted.application.service import IServiceMaker
 from twisted.application.twist._options import TwistOptions
+from twisted.logger import capturedLogs, formatEvent
 from twisted.plugin import getPlugins
 from twisted.python.usage import UsageError
 from twisted.scripts.twistd import ServerOptions
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul import tap
 from txconsul.agent.listeners.http import ui_url
 from txconsul.configuration import AGENT_FLAGS, agent_flags
 from txconsul.tap import Options
@@ -42,6 +46,39 @@ class OptionsTests(SynchronousTestCase):
         self.assertEqual((configuration.datacenter, configuration.bootstrap), ("dc7", True))
         self.assertEqual(os.path.normpath(configuration.data_dir), "txconsul-data")
         self.assertEqual(configuration.warnings, ())
+
+    def test_onlyVotersBootstrap(self) -> None:
+        """A client agent and a read replica do not found a cluster, also without others to join."""
+        for arguments in ([], ["-server", "-read-replica"]):
+            self.assertFalse(self.options(*arguments).configuration.bootstrap)
+
+    def startElsewhere(self, *old_files: str) -> tuple[Path, Options]:
+        """Start with relative paths as under C{twistd --rundir=run}. Return the first directory, and the options."""
+        directory = Path(self.mktemp()).resolve()
+        (directory / "run/data").mkdir(parents=True)
+        (directory / "a.hcl").write_text('data_dir = "data"')
+        for name in old_files:
+            (directory / name).touch()
+        self.patch(tap, "process_status", Mock())
+        self.patch(tap._AgentProcess, "_add_agent", Mock())
+        with chdir(directory):
+            options = self.options("-server", "-config-file=a.hcl")
+            service = tap._AgentProcess(options, Mock())
+            os.chdir("run")
+            service.startService()
+        return directory, options
+
+    def test_runDirectory(self) -> None:
+        """The agent and its reloads keep their files after twistd has changed the working directory."""
+        directory, options = self.startElsewhere()
+        self.assertEqual({options.configuration.data_dir, options.reread().data_dir}, {str(directory / "data")})
+
+    def test_filesInRunDirectory(self) -> None:
+        """The files that an earlier release has written below the new directory stay in use, with a warning."""
+        with capturedLogs() as events:
+            directory, options = self.startElsewhere("run/data/protection")
+        self.assertEqual(options.configuration.data_dir, "data")
+        self.assertIn(str(directory / "run/data"), "".join(map(formatEvent, events)))
 
     def test_dataDir(self) -> None:
         """A data directory that is named is taken; in development there is none."""

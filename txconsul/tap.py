@@ -13,10 +13,12 @@ from collections.abc import Mapping
 from contextlib import chdir, nullcontext
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import msgspec
 from twisted.application.service import IService, MultiService
+from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.python.usage import UsageError
 
@@ -40,6 +42,7 @@ from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import FlagError, HelpRequested, UnknownFlag, defaults_text
+from txconsul.language.go.quote import quote
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.interfaces import global_reactor
 from txconsul.process import handle_signals, limit_exit, monotonic
@@ -61,6 +64,8 @@ _MAIN_FLAGS = (
     *("server", "dc", "bootstrap-expect", "retry-join", "bind"),
     *("client", "data-dir", "config-dir", "log-level", "dev"),
 )
+
+_log = Logger("txconsul.agent")
 
 
 class Options(dict[str, object]):
@@ -88,7 +93,8 @@ class Options(dict[str, object]):
         hold_signals()
         reactor = global_reactor()
         try:
-            self.reread = partial(_load, _with_data_dir(agent_flags(list(options or ()))), reactor)
+            self._flags = _with_data_dir(agent_flags(list(options or ())))
+            self.reread = partial(_load, self._flags, reactor)
             configuration = self.reread()
         except HelpRequested:
             print(self.getUsage())
@@ -101,6 +107,21 @@ class Options(dict[str, object]):
         except TxconsulError as error:
             raise SystemExit(f"txconsul: {error}") from None
         self.configuration = configuration
+
+    def resolve_paths(self, directory: str) -> None:
+        """Make the paths of the configuration files and of the data absolute, after C{twistd} has left a directory."""
+        flags, configuration = self._flags, self.configuration
+        flags = replace(flags, config_files=tuple(os.path.join(directory, path) for path in flags.config_files))
+        data_dir, other = Path(directory, configuration.data_dir), Path(configuration.data_dir).resolve()
+        if configuration.data_dir and data_dir.resolve() != other:
+            if any(other.glob("*")):  # earlier releases wrote some files there, which are needed
+                text = "Because of --rundir, some files are in {other}. Stop the agent, and move them to {data_dir}"
+                _log.warn(text, other=other, data_dir=data_dir)
+            else:
+                flags = replace(flags, hcl=(*flags.hcl, f"data_dir = {quote(str(data_dir))}"))
+                raw = {**configuration.raw, "data_dir": str(data_dir)}
+                self.configuration = msgspec.structs.replace(configuration, data_dir=str(data_dir), raw=raw)
+        self.reread = partial(_load, flags, global_reactor())
 
     def getUsage(self, width: int | None = None) -> str:
         """
@@ -148,9 +169,9 @@ def _with_data_dir(flags: AgentFlags) -> AgentFlags:
 
 
 def _with_bootstrap(configuration: AgentConfiguration) -> AgentConfiguration:
-    """Set C{bootstrap} for a server without agents to join, so that it elects itself. A secured one decides that."""
+    """Set C{bootstrap} for a voter without agents to join, so that it elects itself. A secured one decides that."""
     joins_others = configuration.bootstrap_expect or configuration.retry_join or configuration.retry_join_wan
-    if joins_others or configuration.is_secured:
+    if joins_others or configuration.is_secured or configuration.read_replica or not configuration.server:
         return configuration
     return msgspec.structs.replace(configuration, bootstrap=True)
 
@@ -180,6 +201,8 @@ class _AgentProcess(MultiService):
         process_status(self._reactor).starting()
         has_moved = self._directory != os.getcwd() and os.access(self._directory, os.X_OK, effective_ids=True)
         try:
+            if has_moved:
+                self._options.resolve_paths(self._directory)
             with chdir(self._directory) if has_moved else nullcontext():
                 self._add_agent()
         except (TxconsulError, OSError) as error:
