@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 import select
 import signal
+import subprocess
+import sys
 from threading import Event, Thread, get_ident
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
+from txconsul.cli import dispatch, main
 from txconsul.cli.interrupts import Interrupted, interruptible
 
 
@@ -18,6 +21,18 @@ class Ending:
 
     def __del__(self) -> None:
         os.kill(os.getpid(), signal.SIGTERM)
+
+
+class IgnoredSignalTests(SynchronousTestCase):
+    """Signals that the caller of a command ignores."""
+
+    def test_childStatus(self) -> None:
+        """A command gets the exit status of its program, although SIGCHLD was ignored."""
+        self.addCleanup(signal.signal, signal.SIGCHLD, signal.signal(signal.SIGCHLD, signal.SIG_IGN))
+        self.patch(dispatch, "dispatch", lambda *_: subprocess.call(["sh", "-c", "exit 3"]))
+        for stream in ("stdin", "stdout", "stderr"):
+            self.patch(sys, stream, None)
+        self.assertEqual(main.run(), 3)
 
 
 class InterruptingTests(SynchronousTestCase):

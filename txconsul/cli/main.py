@@ -7,6 +7,7 @@ Only commands that need Twisted import it.
 from __future__ import annotations
 
 import os
+import signal
 import sys
 from typing import TYPE_CHECKING
 
@@ -24,6 +25,8 @@ def run() -> int:
     from txconsul.cli.command_call import standard_streams
     from txconsul.cli.dispatch import dispatch
 
+    if sys.platform != "win32" and signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # otherwise each program would seem to end with status 0
     stdin, stdout, stderr = standard_streams()
     try:
         if "COMP_LINE" in os.environ:

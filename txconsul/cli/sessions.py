@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import math
+import posixpath
 import threading
 from collections.abc import Awaitable, Container, Mapping
 from contextlib import suppress
@@ -108,6 +109,11 @@ class _LastingSession(RenewedSession):
         pass
 
 
+def exec_folder(prefix: str, session: str) -> str:
+    """Return the folder of the keys of C{exec}, without empty and dot segments, as the agents name it."""
+    return posixpath.normpath(posixpath.join(prefix, session))
+
+
 class ExecSession(Part[Blocking]):
     """The session of C{exec}, which is renewed from L{open} until L{end}."""
 
@@ -131,5 +137,5 @@ class ExecSession(Part[Blocking]):
         with suppress(ClientError):
             await connection.within(seconds, session.end())
             if session.id:
-                folder = key_path(f"{prefix}/{session.id}")
+                folder = key_path(exec_folder(prefix, session.id))
                 await connection.within(seconds, connection.request("DELETE", folder, {"recurse": ""}))

@@ -6,7 +6,7 @@ Source: the documentation of the Go packages columnize (L{table}) and text/tabwr
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from txconsul.cli.control_characters import escaped_line
 
@@ -44,7 +44,9 @@ def align(text: bytes, *, width_min: int = 0, padding: int = 6) -> bytes:
     """
     lines = [line.split(b"\t") for line in text.split(b"\n")]
     widths = [[0] * (len(cells) - 1) for cells in lines]
-    _measure(lines, widths, 0, len(lines), 0, width_min, padding)
+    runs = [(0, len(lines), 0)]
+    while runs:
+        runs += _measure(lines, widths, *runs.pop(), width_min, padding)
     return b"\n".join(
         b"".join([*(_pad(cell, width) for cell, width in zip(cells, row, strict=False)), cells[-1]])
         for cells, row in zip(lines, widths, strict=True)
@@ -53,8 +55,8 @@ def align(text: bytes, *, width_min: int = 0, padding: int = 6) -> bytes:
 
 def _measure(
     lines: list[list[bytes]], widths: list[list[int]], start: int, end: int, column: int, width_min: int, padding: int
-) -> None:
-    """Set the widths of a column's runs between two lines, and of the next columns inside each run."""
+) -> Iterator[tuple[int, int, int]]:
+    """Set the widths of a column's runs between two lines. Yield each run's start and end, and the next column."""
     at = start
     while at < end:
         if len(lines[at]) - 1 <= column:
@@ -67,7 +69,7 @@ def _measure(
         width = max(widest + padding, width_min)
         for row in range(at, last):
             widths[row][column] = width
-        _measure(lines, widths, at, last, column + 1, width_min, padding)
+        yield at, last, column + 1
         at = last
 
 

@@ -112,6 +112,11 @@ class DebugTests(SynchronousTestCase):
         """A file of the folder."""
         return Path(self.output, name).read_text()
 
+    def test_outputWithSlash(self) -> None:
+        """The archive is not written into the folder, which is removed."""
+        self.debug(f"-output={self.output}/", "-capture=host")
+        self.assertTrue(os.path.isfile(f"{self.output}.tar.gz"))
+
     def test_everything(self) -> None:
         """
         Everything is recorded, and left in a folder if it is not to be packed; no profiles where the agent has none.

@@ -57,6 +57,13 @@ class ExecTests(SynchronousTestCase):
         self.assertEqual((found.status, self.clock.seconds() - 2), (2, 19))
         self.assertEqual(found.err, "Error: n1 has stopped reporting. The command may still run there.\n")
 
+    def test_prefixWithSlash(self) -> None:
+        """The keys have no empty segment, since agents remove it."""
+        agent = ExecAgent({"n1/ack": b"", "n1/exit": b"0"})
+        run(agent, "-prefix=_rexec/", "job")
+        self.assertIn("/kv/_rexec/s-1/job", agent.bodies)
+        self.assertEqual(agent.asked[-1], ("DELETE", "/kv/_rexec/s-1"))
+
     def test_exitAfterOutput(self) -> None:
         """The exit code follows the output, also if one response lists both, where its key is the first."""
         found = run(ExecAgent({"job": b"{}", "n1/ack": b"", "n1/exit": b"0", "n1/out/00000": b"a"}), "echo", "a")

@@ -189,6 +189,16 @@ class StrangerTests(SynchronousTestCase):
         self.assertEqual(bool(outcome.status), bool(outcome.err), (value, outcome))
 
 
+class DetailsTests(SynchronousTestCase):
+    """txconsul kv get -detailed."""
+
+    def test_manyTabs(self) -> None:
+        """-detailed shows a value with more columns than Python has stack frames."""
+        value = b64encode(b"@\t" * 5000).decode()
+        agent = FakeAgent({"GET /v1/kv/a": answer(f'[{{"Key": "a", "Value": "{value}"}}]')})
+        self.assertEqual(invoke("kv", "get", "-detailed", "a", agent=agent).out.count(b"@"), 5000)
+
+
 class PutTests(SynchronousTestCase):
     """txconsul kv put."""
 

@@ -10,6 +10,7 @@ import io
 import json
 import os
 import tarfile
+import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -304,6 +305,20 @@ class SaveTests(FileTestCase):
         self.assertEqual((name.read_bytes(), name.stat().st_mode & 0o777), (archive(), 0o600))
         self.assertEqual(os.listdir(name.parent), ["a.snap"])
 
+    def test_noTemporaryDirectory(self) -> None:
+        """A backup needs no room for the unpacked state."""
+        name = self.folder() / "a.snap"
+        self.patch(tempfile, "tempdir", self.mktemp())
+        self.assertEqual(invoke("snapshot", "save", str(name), agent=self.agent(archive())).status, 0)
+
+    def test_readableLeftover(self) -> None:
+        """The snapshot does not get the mode of a file that has its temporary name."""
+        name = self.folder() / "a.snap"
+        Path(f"{name}.unverified").touch()
+        os.chmod(f"{name}.unverified", 0o644)
+        invoke("snapshot", "save", str(name), agent=self.agent(archive()))
+        self.assertEqual(name.stat().st_mode & 0o777, 0o600)
+
     def test_expiringKeys(self) -> None:
         """A warning says how many keys expire, for Consul would keep them. The field's name alone does not count."""
         name = self.folder() / "a.snap"
@@ -375,6 +390,18 @@ class SaveTests(FileTestCase):
         outcome = invoke("snapshot", "save", name, agent=self.agent(archive()))
         text = f"Error writing unverified snapshot file: open {name}.unverified: read-only file system\n"
         self.assertEqual((outcome.status, outcome.err), (1, text))
+
+
+class PipeTests(SynchronousTestCase):
+    """Snapshots that can be read only once."""
+
+    def test_inspect(self) -> None:
+        """A snapshot is read from a pipe."""
+        reader, writer = os.pipe()
+        self.addCleanup(os.close, reader)
+        with open(writer, "wb") as file:
+            file.write(archive())
+        self.assertIn(b"KVS", invoke("snapshot", "inspect", f"/dev/fd/{reader}").out)
 
 
 class RestoreTests(FileTestCase):

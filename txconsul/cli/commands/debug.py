@@ -181,7 +181,7 @@ def _prepare(call: Call, client: APIClient) -> tuple[CapturePlan, str]:
             "[WARN] Unable to capture pprof. Set enable_debug to true on target agent to enable profiling."
         )
         targets = tuple([target for target in targets if target != _PROFILES])
-    output = call.flags["output"] or f"consul-debug-{time.strftime(_TIME, time.localtime())}"
+    output = os.path.normpath(call.flags["output"] or f"consul-debug-{time.strftime(_TIME, time.localtime())}")
     if os.path.exists(output):
         raise Failed(f"output directory already exists: {output}")
     try:

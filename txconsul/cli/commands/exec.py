@@ -14,7 +14,7 @@ from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
-from txconsul.cli.sessions import TTL_SECONDS, ExecSession
+from txconsul.cli.sessions import TTL_SECONDS, ExecSession, exec_folder
 from txconsul.client.errors import ClientError
 from txconsul.codec import json as go_json
 from txconsul.codec.apipath import api_path, key_path
@@ -148,7 +148,8 @@ def _find_server(client: APIClient) -> str:
 
 def _run_job(call: Call, client: APIClient, session: str, spec: CommandSpec, filters: dict[str, str]) -> int:
     prefix = call.flags["prefix"]
-    job = f"{prefix}/{session}/{JOB}"
+    folder = exec_folder(prefix, session)
+    job = f"{folder}/{JOB}"
     with failing("Failed to create job file", ApiError):
         if not kv_requests.put(client, job, go_json.encode(spec), {"acquire": session}):
             raise ApiError(f"failed to acquire key {job}")
@@ -159,7 +160,7 @@ def _run_job(call: Call, client: APIClient, session: str, spec: CommandSpec, fil
         "PUT", api_path("/v1/event/fire", COMMAND_EVENT), filters, body=payload, error_prefix="Failed to fire event"
     ).fields()
     call.print_verbose(f"Fired remote execution event: {event.get('ID', '')}")
-    results = OutputPrinter(call, client, f"{prefix}/{session}/")
+    results = OutputPrinter(call, client, f"{folder}/")
     started_at = time.monotonic()
     results.follow(call.flags["wait"] / SECOND)
     call.print(f"{results.exited} / {results.acknowledged} node(s) completed / acknowledged")

@@ -64,6 +64,7 @@ def login(call: Call) -> None:
     token = _log_in_with_browser(call) if call.flags["type"] == "oidc" else _log_in_with_bearer_token(call)
     sink = call.flags["token-sink-file"]
     try:
+        os.makedirs(os.path.dirname(sink) or os.curdir, 0o755, exist_ok=True)
         _write(sink, token["SecretID"])
         if logout_url := token.get("IDPLogoutURL"):
             _write(sink + _LOGOUT_SUFFIX, logout_url)

@@ -9,7 +9,8 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import BinaryIO
+from io import BytesIO
+from typing import Any, BinaryIO
 
 from txconsul.cli.api_client import APIResponse
 from txconsul.cli.command_call import Call, Failed, failing
@@ -74,9 +75,25 @@ def verify_snapshot(name: str) -> int:
     @return: the number of keys in it that expire.
     @raise Failed: the archive is damaged.
     """
-    with _open(name, "Error opening snapshot file for verify: ") as file, temporary_file() as spool:
-        _read(file, spool, "Error verifying snapshot file: ")
-        return _count_expiring_keys(spool)
+    with _open(name, "Error opening snapshot file for verify: ") as file:
+        _read(file, search := _ExpirySearch(), "Error verifying snapshot file: ")
+    if not search.has_found:  # decoding is slow
+        return 0
+    with failing("Error verifying snapshot file", Corrupt):
+        return sum(type_ == Command.KVS and _EXPIRY in value for type_, value in _records(name))
+
+
+class _ExpirySearch(BytesIO):
+    """Searches a state for L{_EXPIRY}, and stores nothing: the temporary directory may be too small for it."""
+
+    has_found = False
+    _rest = b""
+
+    def write(self, data: Any, /) -> int:
+        piece = self._rest + data
+        self.has_found |= _EXPIRY in piece
+        self._rest = piece[-len(_EXPIRY) :]
+        return len(data)
 
 
 def datacenter_of(name: str) -> str:
@@ -84,59 +101,50 @@ def datacenter_of(name: str) -> str:
     import tarfile
     import zlib
 
-    from txconsul.codec.gomsgpack import stream
-
     try:
-        with tarfile.open(os.fsencode(name), "r|gz") as archive:
-            for member in archive:
-                state = archive.extractfile(member) if member.name == "state.bin" else None
-                if state is None:
-                    continue
-                values = stream(state.read)
-                next(values, None)  # the header
-                for type_, value in zip(values, values, strict=False):
-                    service = value.get(b"Service") if type_ == Command.REGISTER and type(value) is dict else None
-                    if type(service) is dict and service.get(b"Service") == b"consul":
-                        datacenter = value.get(b"Datacenter")
-                        return datacenter.decode(errors="replace") if type(datacenter) is bytes else ""
+        for type_, value in _records(name):
+            service = value.get(b"Service") if type_ == Command.REGISTER and type(value) is dict else None
+            if type(service) is dict and service.get(b"Service") == b"consul":
+                datacenter = value.get(b"Datacenter")
+                return datacenter.decode(errors="replace") if type(datacenter) is bytes else ""
     except (OSError, EOFError, tarfile.TarError, zlib.error, TxconsulError):
         pass  # the servers say what is wrong with it
     return ""
 
 
-def _count_expiring_keys(state: BinaryIO) -> int:
-    """Count the keys that expire. Decoding is slow, so it is skipped if the field's name does not occur."""
-    rest = b""
-    while piece := state.read(_PIECE_BYTES):
-        if _EXPIRY in rest + piece:
-            break
-        rest = piece[-len(_EXPIRY) :]
-    else:
-        return 0
+def _records(name: str) -> Iterator[tuple[Any, Any]]:
+    """Yield the type and the value of each record in an archive, without verifying it."""
+    import tarfile
+
     from txconsul.codec.gomsgpack import stream
 
-    state.seek(0)
-    values = stream(state.read)
-    with failing("Error verifying snapshot file", Corrupt):
-        next(values)  # the header
-        return sum([type_ == Command.KVS and _EXPIRY in value for type_, value in zip(values, values, strict=False)])
+    with tarfile.open(name, "r:gz") as archive:
+        for member in archive:
+            if member.name == "state.bin" and (state := archive.extractfile(member)) is not None:
+                values = stream(state.read)
+                next(values, None)  # the header
+                yield from zip(values, values, strict=False)
 
 
 def _read(file: BinaryIO, spool: BinaryIO, error_prefix: str) -> SnapshotMeta:
-    """Copy an archive's state into C{spool}, and rewind that."""
-    from txconsul.storage.snapshot_archive import open_archive
+    """Copy an archive's state into C{spool}, and rewind that. The archive may be a pipe."""
+    from txconsul.storage.snapshot_archive import ArchiveReader
 
     magic = file.read(len(_GZIP_MAGIC))
     if magic != _GZIP_MAGIC:
         reason = "gzip: invalid header" if len(magic) == len(_GZIP_MAGIC) else "unexpected EOF" if magic else "EOF"
         raise Failed(f"{error_prefix}failed to decompress snapshot: {reason}")
-    file.seek(0)
     try:
-        meta, _ = open_archive(file, spool)
+        reader = ArchiveReader(spool)
+        reader.feed(magic)
+        while piece := file.read(_PIECE_BYTES):
+            reader.feed(piece)
+        meta = reader.finish()
     except Corrupt as error:
         raise Failed(f"{error_prefix}{error}") from None
     except OSError as error:  # the file cannot be read, or the disk is full
         raise Failed(f"{error_prefix}{system_error(error)}") from None
+    spool.seek(0)
     return meta
 
 

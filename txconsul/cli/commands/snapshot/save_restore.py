@@ -67,6 +67,8 @@ def save(call: Call) -> None:
 def _write(response: APIResponse, name: str) -> None:
     """Write the file for its owner only, since it contains tokens."""
     try:
+        if os.path.lexists(name) and os.lstat(name).st_mode & 0o077:  # it would keep its mode
+            os.remove(name)
         descriptor = os.open(os.fsencode(name), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with open(descriptor, "wb") as file:
             while piece := response.read(_CHUNK_BYTES):

@@ -1,0 +1,21 @@
+"""C{txconsul login}."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import FakeAgent, answer, invoke
+
+
+class SinkTests(SynchronousTestCase):
+    """The file for the token."""
+
+    def test_missingFolders(self) -> None:
+        """Its folders are created, as by Consul's command."""
+        bearer, sink = Path(self.mktemp()), Path(self.mktemp(), "new", "token")
+        bearer.write_text("jwt")
+        agent = FakeAgent({"POST /v1/acl/login": answer('{"SecretID": "secret"}')})
+        invoke("login", "-method=m", f"-bearer-token-file={bearer}", f"-token-sink-file={sink}", agent=agent)
+        self.assertEqual(sink.read_text(), "secret")
