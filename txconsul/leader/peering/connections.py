@@ -287,11 +287,15 @@ class Peers(StateWatcher):
         """Delete the imported data. If the peer deleted the peering, its entry stays, so that an operator sees it."""
         store, name = self._store, peering.name
         try:
-            for node in [*store.of_peer_for_reading(name).catalog.nodes()[1]]:
-                await self.apply(Command.DEREGISTER, DeregisterRequest(node=node.node, peer_name=name))
-            if store.peerings.trust_bundle(name) is not None:
+            if peering.state == DELETING or store.peerings.trust_bundle(name) is not None:
+                # This write comes first, so that the stream's last one is applied before the nodes are listed.
                 await self.apply(Command.PEERING_TRUST_BUNDLE_DELETE, PeeringTrustBundleDeleteRequest(name=name))
-            if peering.state == DELETING:
+            for node in [*store.of_peer_for_reading(name).catalog.nodes()[1]]:
+                if (store.peerings.get(peering.id) or peering).is_active:
+                    return  # it was established again, and the new stream relies on what is still there
+                await self.apply(Command.DEREGISTER, DeregisterRequest(node=node.node, peer_name=name))
+            present = store.peerings.get(peering.id) or peering  # a terminated one may have been deleted meanwhile
+            if DELETING in (peering.state, present.state):
                 await self.apply(Command.PEERING_DELETE, PeeringDeleteRequest(name=name))
         finally:
             self._forgetting.discard(peering.id)

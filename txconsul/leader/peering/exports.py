@@ -41,8 +41,8 @@ class ExportedResource(NamedTuple):
     A resource to send to a peer.
 
     @ivar kind: see L{txconsul.codec.peer_stream}.
-    @ivar way_to: if the resource is the mesh gateways that lead to a service, its name. Nothing is sent if there are no
-        gateways, or if the service is not in the mesh.
+    @ivar way_to: if the resource is the mesh gateways that lead to a service, its name. It is empty if there are no
+        gateways, or if the service is not in the mesh. That is sent too, since the peer may have earlier ones.
     """
 
     kind: str

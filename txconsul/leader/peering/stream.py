@@ -242,8 +242,7 @@ class PeerStream:
                 "Peer {name} gets no update of {id}: {error}", name=name, id=resource.id, error=error_text(error)
             )
             return None
-        is_sent = self._sent.get(resource, ExportedInstances() if resource.way_to else None) == state
-        if is_sent and resource not in self.refusals.exports:
+        if self._sent.get(resource) == state and resource not in self.refusals.exports:
             return None
         self._sent[resource] = state
         try:

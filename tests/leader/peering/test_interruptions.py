@@ -1,0 +1,66 @@
+"""No imported data is lost or left over when a stream, an import or a deletion is interrupted."""
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from txconsul.testing import MemoryCluster
+
+
+@slow
+class InterruptionTests(SynchronousTestCase):
+    """The cluster C{one} has just exported ten instances to C{two}, which has a slow disk."""
+
+    def setUp(self):
+        self.cluster = MemoryCluster(datacenters=("dc1", "dc2")).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(5)
+        self.one, self.two = self.cluster.servers
+        token = self.one.ask("POST", "/v1/peering/token", {"PeerName": "two"}).json()
+        self.two.ask("POST", "/v1/peering/establish", {"PeerName": "one", **token})
+        web = {"Service": "web", "Port": 80, "Connect": {"Native": True}}
+        for number in range(10):
+            self.one.ask("PUT", "/v1/catalog/register", {"Node": f"n{number}", "Address": "10.9.0.1", "Service": web})
+        self.cluster.advance(1)
+        self.two.disk.sync_seconds = lambda: 0.1
+        services = [{"Name": "web", "Consumers": [{"Peer": "two"}]}]
+        self.one.ask("PUT", "/v1/config", {"Kind": "exported-services", "Name": "default", "Services": services})
+
+    def imported(self, kind="service"):
+        return len(self.two.ask("GET", f"/v1/health/{kind}/web?peer=one").json())
+
+    def test_lastGateway(self):
+        """The peer learns that the last mesh gateway has gone while there was no stream."""
+        self.one.ask("PUT", "/v1/agent/service/register", {"Kind": "mesh-gateway", "Name": "mesh", "Port": 8443})
+        self.cluster.until(lambda: self.imported("connect"), 10)
+        self.two.kill()
+        self.one.ask("PUT", "/v1/agent/service/deregister/mesh")
+        self.cluster.advance(2)
+        self.two.start()
+        self.cluster.advance(20)
+        self.assertEqual(self.imported("connect"), 0)
+
+    def test_deletedDuringImport(self):
+        """An instance that is being written when the peering is deleted is deleted too."""
+        self.cluster.until(self.imported, 10)
+        self.two.ask("DELETE", "/v1/peering/one")
+        self.cluster.advance(5)
+        self.assertEqual(self.imported(), 0)
+
+    def test_deletedOnBothSides(self):
+        """A peering can be deleted while its data is still being removed after the peer's deletion."""
+        self.cluster.advance(3)
+        self.one.ask("DELETE", "/v1/peering/two")
+        self.cluster.until(lambda: self.imported() < 10, 10)
+        self.two.ask("DELETE", "/v1/peering/one")
+        self.cluster.advance(5)
+        self.assertEqual(self.two.ask("GET", "/v1/peerings").json(), [])
+
+    def test_establishedAgain(self):
+        """The removal of a terminated peering's data ends when the peering is established again."""
+        self.cluster.advance(3)
+        self.one.ask("DELETE", "/v1/peering/two")
+        self.cluster.advance(0.1)
+        token = self.one.ask("POST", "/v1/peering/token", {"PeerName": "two"}).json()
+        self.two.ask("POST", "/v1/peering/establish", {"PeerName": "one", **token})
+        self.cluster.advance(10)
+        self.assertEqual(self.imported(), 10)
