@@ -15,6 +15,8 @@ from txconsul.leader.secure.replication_token import ReplicationTokenDuty
 from txconsul.leader.secure.root_rotation import DISTRUST_SECONDS, POLL_SECONDS, RootRotation
 from txconsul.leader.secure.tokens import secret_of, write_agent_tokens, write_global_tokens, write_policies
 from txconsul.leader.state_watcher import RETRY_SECONDS
+from txconsul.records.acl.objects import ACLPolicy, ACLPolicyBatchSetRequest
+from txconsul.records.command import Command
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.cluster import SERVER, ForgottenDatacenter, KnownDatacenter
 
@@ -250,6 +252,19 @@ class TokenTests(FoundedTestCase):
             self.clock.advance(RETRY_SECONDS)
             self.assertEqual([*map(self.token, old)], [None, None])
             self.assertNotIn(None, map(self.token, self.writer.cluster.global_tokens))
+
+    def test_deletedDNSPolicy(self):
+        """A new replication token does not bring back the permissions for DNS that an operator has deleted."""
+        self.start(ReplicationTokenDuty(self.writer))
+        policies = self.server.store.acl_policies.policies()[1]
+        self.assertEqual([policy.name for policy in policies], ["txconsul-replication"])
+
+    def test_policyNameInUse(self):
+        """The token is replaced although another policy has the name of its deleted one."""
+        namesake = ACLPolicy(id=id_of("other"), name="txconsul-replication")
+        self.server.propose(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=(namesake,)))
+        self.start(ReplicationTokenDuty(self.writer))
+        self.assertEqual(len(self.token(self.writer.cluster.replication_token).policies), 1)
 
     def test_notFounded(self):
         """The duties wait for the cluster's record."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.logger import Logger
 
 from txconsul.connect.agents_authority import fingerprint
-from txconsul.leader.secure.tokens import new_id, write_global_tokens, write_policies
+from txconsul.leader.secure.tokens import REPLICATION_POLICY, new_id, write_global_tokens, write_policies
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.state_watcher import RETRY_SECONDS, StateWatcher
 from txconsul.metrics.jobs import Job
@@ -65,7 +65,7 @@ class ReplicationTokenDuty(StateWatcher):
         if accessors := [token.accessor_id for token in old if token is not None]:
             await writer.delete_tokens(accessors)
         secret = new_id(writer)
-        await write_policies(writer)
+        await write_policies(writer, (REPLICATION_POLICY,))  # a deleted policy for DNS stays deleted
         await writer.change_cluster(replication_token=secret, replaced_after=_losses(writer.cluster))
         await write_global_tokens(writer, writer.cluster)
         self._log.info("Replaced the replication token")

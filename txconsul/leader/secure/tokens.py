@@ -52,14 +52,20 @@ def secret_of(store: Store, accessor: str) -> str:
     return "" if token is None else token.secret_id
 
 
-async def write_policies(writer: SecureWriter) -> None:
+async def write_policies(
+    writer: SecureWriter, wanted: tuple[ACLPolicy, ...] = (DNS_POLICY, REPLICATION_POLICY)
+) -> None:
     """
-    Create the secured cluster's two built-in ACL policies, one for DNS and one for replication, unless they exist.
+    Create the secured cluster's built-in ACL policies, unless they exist. A name that is in use gets a suffix.
 
     In a secondary datacenter, replication later overwrites them.
     """
     stored = writer.server.store.acl_policies
-    missing = [policy for policy in (DNS_POLICY, REPLICATION_POLICY) if stored.policy(policy.id)[1] is None]
+    missing = [
+        replace(policy, name=f"{policy.name}-{policy.id}") if stored.policy_by_name(policy.name)[1] else policy
+        for policy in wanted
+        if stored.policy(policy.id)[1] is None
+    ]
     if missing:
         policies = tuple(replace(policy, hash=policy_hash(policy)) for policy in missing)
         await writer.propose(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=policies))
