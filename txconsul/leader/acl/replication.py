@@ -65,6 +65,8 @@ from txconsul.steps import Steps
 
 #: Items read or written at once.
 BATCH = 512
+#: If the rules of a batch have more characters, its policies are written one by one. Followers refuse a huge entry.
+BATCH_RULES_MAX = 1 << 20
 #: Seconds for which a primary is not asked for changes after it lacked that method. Consul logs each such call.
 MISSING_METHOD_SECONDS = 3600.0
 #: Compared in both roles and tokens.
@@ -270,7 +272,9 @@ class _ReplicatedACLs(Generic[Item]):
                 replaced.update(map(self.key, items))
             elif outdated := self._with_other_secrets(items):
                 changes.append(self._delete_command(outdated))
-            if items:
+            if sum(len(item.rules) for item in items if isinstance(item, acl.ACLPolicy)) > BATCH_RULES_MAX:
+                changes += [self._set_command([item]) for item in items]
+            elif items:
                 changes.append(self._set_command(items))
         return changes
 
