@@ -571,6 +571,16 @@ class SnapshotTests(TransportTestCase):
             self.clock.advance(TIMEOUT_SECONDS + 0.1)
             self.failureResultOf(done, Unavailable)
 
+    def test_pausingDisk(self) -> None:
+        """The receiver of a large snapshot may stop reading for a minute, as it does while its disk pauses."""
+        self.MESSAGE = InstallSnapshot(7, A.address, 40, 6, size=100_000_000)
+        done, _ = self.start()
+        self.pull(self.connect())
+        self.clock.advance(59)
+        self.assertNoResult(done)
+        self.clock.advance(2)
+        self.failureResultOf(done, Unavailable)
+
     def test_unanswered(self) -> None:
         """The response has a timeout, which grows with the size; then the connection is closed."""
         done, _ = self.start()

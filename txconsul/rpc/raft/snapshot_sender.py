@@ -24,6 +24,8 @@ from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
 PIECE_BYTES = 1 << 16
 #: The timeout for the response grows by one unit for each of these bytes (hashicorp/raft's TimeoutScale).
 SIZE_BYTES_A_TIMEOUT = 256 * 1024
+#: That between two pieces grows to at most so many units. The receiver does not read while it waits for its disk.
+PAUSE_TIMEOUTS_MAX = 6
 
 
 class SnapshotSender(Protocol):
@@ -50,7 +52,7 @@ class SnapshotSender(Protocol):
     ) -> None:
         """
         @param request: the encoded C{message}.
-        @param timeout: seconds without progress after which the transfer is aborted.
+        @param timeout: seconds without progress after which the transfer of a small snapshot is aborted.
         @param on_response: called with the response.
         @param ended: called at the end, also after a failure.
         """
@@ -59,6 +61,7 @@ class SnapshotSender(Protocol):
         self._stream = stream
         self._clock = clock
         self._timeout = timeout
+        self._response_timeout = timeout * max(1, message.size // SIZE_BYTES_A_TIMEOUT)
         self._on_response = on_response
         self._ended = ended
         self._responses = Responses()
@@ -81,6 +84,7 @@ class SnapshotSender(Protocol):
         if self._over:
             self.transport.abortConnection()
             return
+        self._timeout = min(self._response_timeout, self._timeout * PAUSE_TIMEOUTS_MAX)
         self.transport.write(self._request)
         self._writer = PieceWriter(self._clock, self.transport, self._read_pieces(), self._on_all_sent)
         self._writer.start()
@@ -127,8 +131,7 @@ class SnapshotSender(Protocol):
             self.end(failure)
             return
         self._stream.close()
-        scale = max(1, self._message.size // SIZE_BYTES_A_TIMEOUT)
-        self._alarm.set(self._clock.seconds() + self._timeout * scale)
+        self._alarm.set(self._clock.seconds() + self._response_timeout)
         self.done.callback(None)
 
     # ---- the end ----
