@@ -2,12 +2,15 @@
 
 import contextlib
 import json
+from pathlib import Path
 from random import Random
+from ssl import DER_cert_to_PEM_cert
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from OpenSSL import SSL
 from twisted.internet.defer import Deferred, fail
@@ -76,6 +79,17 @@ class PeerTests(ConfigurationTestCase, Files):
         self.assertEqual(refusal(showing(resigned(SERVER[0], CA[1]), SERVER[1]), called), "")
         self.assertIn("unknown authority", refusal(showing(resigned(SERVER[0], SERVER[1]), SERVER[1]), called))
         self.assertIn("not valid for server.", refusal(showing(*CLIENT), called))
+
+    def test_unreadableAuthority(self):
+        """A further authority whose name only OpenSSL can read does not keep the others from working."""
+        name = x509.Name.from_rfc4514_string("CN=odd")
+        odd = certificate_builder(name, name, CA[1].public_key(), 1, NOW, 86400).sign(CA[1], SHA256())
+        encoded = odd.public_bytes(Encoding.DER).replace(b"\x0c\x03odd", b"\x13\x03R&D")  # "&" in a PrintableString
+        path = Path(self.mktemp())
+        path.write_bytes(CA[0].public_bytes(Encoding.PEM) + DER_cert_to_PEM_cert(encoded).encode())
+        tls = self.tls(ca_file=str(path))
+        self.assertEqual(refusal(showing(*SERVER), tls.mutual("servers")), "")
+        self.assertIn(CA[0], tls.authorities)
 
     def test_forgedSignatureWhenSecured(self):
         """A secured agent refuses that too. A connection without a handshake is no server's."""

@@ -270,7 +270,7 @@ class InternalTLS:
     @property
     def authorities(self) -> tuple[Certificate, ...]:
         """See L{txconsul.transports.context.AgentTLS.authorities}."""
-        return tuple(dict.fromkeys(one.to_cryptography() for one in self._trusted))
+        return tuple(dict.fromkeys(Identity(trusted=self._trusted).parsed_authorities()))
 
     def listen(self, callback: Callable[[], object]) -> Callable[[], None]:
         """See L{txconsul.transports.context.AgentTLS.listen}. An exception's text may have the key, so it is hidden."""

@@ -115,7 +115,7 @@ class MutualSettings:
 
     @cached_property
     def _agents_cas(self) -> frozenset[x509.Certificate]:
-        return frozenset(authority.to_cryptography() for authority in self._own.trusted)
+        return frozenset(self._own.parsed_authorities())
 
     def _verify(
         self, peers: Peers, connection: SSL.Connection, certificate: crypto.X509, error: int, depth: int, good: int
