@@ -281,16 +281,17 @@ class TimeSlicer:
         finally:
             steps.close()
 
-    def result(self, steps: Generator[object, None, R]) -> R | Deferred[R]:
+    def result(self, steps: Generator[object, None, R], *, final_pause: bool = True) -> R | Deferred[R]:
         """
         Run C{steps}, and return their result. The first slice runs immediately.
 
+        @param final_pause: False if the result must be used in the turn of the last step.
         @return: the result if the first slice was enough, otherwise a Deferred of it. Cancelling it closes C{steps}.
         """
         end = self._clock.seconds() + self._slice_seconds
         try:
             next(steps)  # usually this is the only step
-            steps = _with_final_pause(steps)
+            steps = _with_final_pause(steps) if final_pause else steps
             while self._clock.seconds() < end:
                 next(steps)
         except StopIteration as over:

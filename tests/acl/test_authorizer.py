@@ -89,6 +89,11 @@ class DecisionTests(SynchronousTestCase):
         )
         self.check(who, key="!write-prefix:a/ !write-prefix:a/b write-prefix:a/c !write-prefix:x !write-prefix:")
 
+    def test_partOfCharacter(self) -> None:
+        """The rules below a prefix count also if it ends within a character."""
+        who = of('key_prefix "a/" { policy = "write" } key_prefix "a/é" { policy = "deny" }')
+        self.assertEqual([who.may("write-prefix", "key", key) for key in (b"a/\xc3", b"a/\xc4")], [False, True])
+
     def test_default(self) -> None:
         """Without a rule, the default policy applies, but the resource C{acl} needs a rule."""
         who = of('key_prefix "a" { policy = "deny" } service "web" { policy = "deny" }', default=True)

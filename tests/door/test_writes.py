@@ -31,6 +31,15 @@ class StepsTests(SynchronousTestCase):
             self.assertIs(self.successResultOf(done), True)
             self.assertIsNotNone(served.store.config_entries.get(ServiceConfigEntry.KIND, "web"))
 
+    def test_sameTurn(self) -> None:
+        """The last step of a write sees the write that is proposed before it. So an equal entry is not proposed."""
+        served = Served()
+        served.context.slices = TimeSlicer(served.clock, 0.0)
+        for _ in range(2):
+            served.call("ConfigEntry.Apply", ConfigEntryRequest(entry=ServiceConfigEntry(name="web")))
+        served.clock.advance(0)
+        self.assertEqual(len(served.consensus.proposed), 1)
+
 
 class TransferTests(SynchronousTestCase):
     """Writes that a leader refuses while it tries to transfer its leadership."""

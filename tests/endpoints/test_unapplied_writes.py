@@ -3,12 +3,14 @@
 from msgspec.structs import replace
 
 from tests.door.guarded import an_id
-from tests.endpoints.acl.permitted import EndpointTestCase
+from tests.endpoints.acl.permitted import EndpointTestCase, permitted
 from txconsul.door.method_registry import NoCommit
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery, ServiceQuery
 from txconsul.records.command import Command
-from txconsul.records.health import HealthCheck
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry, UpstreamConfig, UpstreamConfiguration
+from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnOp, TxnRequest, TxnServiceOp, TxnSessionOp
@@ -37,7 +39,7 @@ class LockDelayTests(EndpointTestCase):
 
     def hold(self, delay):
         session, entry = Session(id=an_id(1), node="n", lock_delay=delay), DirEntry(key=b"k", session=an_id(1))
-        self.served.write(Command.REGISTER, RegisterRequest(node="n", address="a"))
+        self.served.write(Command.REGISTER, RegisterRequest(node="n", address="a", id=an_id(7)))
         self.served.write(Command.SESSION, SessionRequest(op="create", session=session))
         self.served.write(Command.KVS, KVSRequest(op="lock", dir_ent=entry))
 
@@ -59,6 +61,34 @@ class LockDelayTests(EndpointTestCase):
         """Other nodes, other sessions and passing checks do not count."""
         self.hold(1)
         self.assertEqual(self.refusals(_endings("o", an_id(3)) + _endings("n", "", "passing")[:2]), (False, False))
+
+    def test_renamed(self):
+        """A write of a node counts if it gives another name to the ID of the holder's node."""
+        self.hold(1)
+        for name, id, ends in (("m", an_id(7), True), ("N", an_id(7), False), ("m", an_id(8), False), ("m", "", False)):
+            op = TxnOp(node=TxnNodeOp(verb="set", node=Node(node=name, id=id)))
+            for command in (RegisterRequest(node=name, id=id), TxnRequest(ops=(op,))):
+                self.assertEqual(self.refusals([command]), (ends, ends), command)
+
+    def test_session_check(self):
+        """The end of another session counts if a check on the holder's node follows it."""
+        self.hold(1)
+        for node in "no":
+            definition = HealthCheckDefinition(session_name="x")
+            check = HealthCheck(node=node, check_id="c", type="session", definition=definition)
+            self.served.write(Command.REGISTER, RegisterRequest(node=node, skip_node_update=True, checks=(check,)))
+        for number, node, name, ends in ((3, "n", "x", True), (4, "n", "y", False), (5, "o", "x", False)):
+            other = Session(id=an_id(number), node=node, name=name)
+            self.served.write(Command.SESSION, SessionRequest(op="create", session=other))
+            self.assertEqual(self.refusals([SessionRequest(op="destroy", session=Session(id=other.id))]), (ends, ends))
+
+    def test_unapplied_lock(self):
+        """A session counts as the holder as soon as its lock of the key is proposed."""
+        self.hold(1)
+        self.served.write(Command.KVS, KVSRequest(op="delete", dir_ent=DirEntry(key=b"k")))
+        for op, key, holds in (("lock", b"k", True), ("lock", b"l", False), ("unlock", b"k", False)):
+            write = KVSRequest(op=op, dir_ent=DirEntry(key=key, session=an_id(1)))
+            self.assertEqual(self.refusals([write, DeregisterRequest(node="n")]), (holds, holds))
 
     def test_holder(self):
         """The holder's own lock is proposed."""
@@ -86,3 +116,22 @@ class QueryTests(EndpointTestCase):
         self.served.consensus.waiting = [prepare("delete", one.query), prepare("update", other.query)]
         prepare("update", other.query)
         self.assertRefused("non-existent", prepare, "update", one.query)
+
+
+class CustomizationTests(EndpointTestCase):
+    """A config entry has Envoy's JSON, which a service's token may keep but not set."""
+
+    def test_being_removed(self):
+        """It cannot be kept behind a command that removes it."""
+        upstreams = UpstreamConfiguration(defaults=UpstreamConfig(envoy_cluster_json='{"name":"x"}'))
+        entry = ServiceConfigEntry(name="web", upstream_config=upstreams)
+        stored = self.call("ConfigEntry.Apply", entry=entry)
+        self.served.write(Command.CONFIG_ENTRY, stored)
+
+        def keep_behind(*commands):
+            self.served.consensus.waiting = [*commands]
+            self.call("ConfigEntry.Apply", permitted("service:write:web"), entry=replace(entry, meta={"a": "b"}))
+
+        keep_behind(None, stored, ConfigEntryRequest(entry=ServiceConfigEntry(name="db")))
+        for removal in (replace(stored, op="delete-cas"), replace(stored, entry=ServiceConfigEntry(name="Web"))):
+            self.assertRefused("mesh:write", keep_behind, removal)

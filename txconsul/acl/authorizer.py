@@ -56,11 +56,17 @@ class _Names:
 
     def has_rule_below(self, prefix: str, verb: str, allows: bool) -> bool:
         """Return whether any rule whose name has a prefix allows a verb, or with C{allows=False} denies it."""
+        starts_with = str.startswith if prefix.isascii() else _starts_with_bytes
         for rules in (self.exact, self.prefixes):
             for name, permissions in rules.items():
-                if (verb in permissions) is allows and name.startswith(prefix):
+                if (verb in permissions) is allows and starts_with(name, prefix):
                     return True
         return False
+
+
+def _starts_with_bytes(name: str, prefix: str) -> bool:
+    """Return whether a name has a prefix, which may end within a character."""
+    return name.encode("utf-8", "surrogateescape").startswith(prefix.encode("utf-8", "surrogateescape"))
 
 
 def _access(rule: ACLRule) -> str:

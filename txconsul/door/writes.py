@@ -57,7 +57,7 @@ class Writes:
         prepared = endpoint.function(server.store, request, authorizer, server.leader)
         write = _Write(self, endpoint, request, context, retry, authorizer, started)
         if type(prepared) is GeneratorType:
-            prepared = self.slicer_for(context).result(prepared)
+            prepared = self.slicer_for(context).result(prepared, final_pause=False)  # the last step authorizes it
             if type(prepared) is Deferred:
                 return prepared.addCallback(write.commit)
         return write.commit(prepared)

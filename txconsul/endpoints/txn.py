@@ -17,7 +17,13 @@ from txconsul.door.method_registry import NoCommit, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
 from txconsul.endpoints.catalog.check_updates import after_transaction
-from txconsul.endpoints.catalog.registration import prepare_check, prepare_node, prepare_service, refuse_peer
+from txconsul.endpoints.catalog.registration import (
+    prepare_check,
+    prepare_node,
+    prepare_service,
+    refuse_peer,
+    validate_node_id,
+)
 from txconsul.endpoints.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.endpoints.mesh import envoy_customizations
 from txconsul.errors import RequestRefused, TooLarge
@@ -81,7 +87,9 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
         return TxnOp(kv=op.kv)
     if op.node is not None:
         if _is_write_verb("node", op.node.verb):
-            _authorize_node(op.node, _write_permissions(write_context))
+            _authorize_node(store, op.node, _write_permissions(write_context))
+        elif write_context is not None:
+            validate_node_id(store, op.node.node.id)
         return TxnOp(node=op.node)
     if op.service is not None:
         changes = _is_write_verb("service", op.service.verb)
@@ -126,9 +134,9 @@ def _validate_key_operation(store: Store, op: TxnKVOp, authorizer: Authorizer, l
         )
 
 
-def _authorize_node(op: TxnNodeOp, permissions: WritePermissions) -> None:
+def _authorize_node(store: Store, op: TxnNodeOp, permissions: WritePermissions) -> None:
     refuse_peer("apply", op.node.peer_name)
-    prepare_node(op.node.node, op.node.id)
+    prepare_node(store, op.node.node, op.node.id)
     if op.verb in _DELETIONS:
         permissions.require_node(op.node.node)
     else:

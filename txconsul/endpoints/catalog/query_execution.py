@@ -217,7 +217,7 @@ def _run(
     def select_instances(health: ReadResult) -> Steps[Execution]:
         _, instances, _, hidden = health
         if request.connect:  # the permission for the service itself is checked, not only that for its proxies
-            tracking = authorizer.for_response()
+            tracking = authorizer.for_imported() if service.peer else authorizer.for_response()
             instances = yield from long_reads.filter_readable(tracking, instances, acl_filters.instance)
             hidden = tracking.hidden
         instances = yield from server.selections.select(service, instances)

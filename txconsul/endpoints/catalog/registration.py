@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from types import NoneType
 from typing import TYPE_CHECKING
-from uuid import UUID
 
 import msgspec
 
@@ -21,6 +20,7 @@ from txconsul.endpoints.catalog.large_removals import before_deregistration, bef
 from txconsul.endpoints.mesh import envoy_customizations
 from txconsul.endpoints.mesh.service_validation import check_service
 from txconsul.errors import InvalidRequest
+from txconsul.language.uuids import UUID_TEXT
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest, node_of
 from txconsul.records.catalog.services import NodeService, with_default_port
 from txconsul.records.command import Command
@@ -41,17 +41,22 @@ def refuse_peer(action: str, *peer_names: str) -> None:
         raise InvalidRequest(f"cannot {action} requests with PeerName in them")
 
 
-def prepare_node(name: str, node_id: str) -> None:
+def prepare_node(store: Store, name: str, node_id: str) -> None:
     """@raise InvalidRequest: the node has no name, or an ID that is no UUID."""
     if not name:
         raise InvalidRequest("Must provide node")
-    if node_id:
-        if len(node_id) != _UUID_LENGTH:
-            raise InvalidRequest("Bad node ID: uuid string is wrong length")
-        try:
-            UUID(node_id)
-        except ValueError:
-            raise InvalidRequest("Bad node ID: uuid is improperly formatted") from None
+    validate_node_id(store, node_id)
+
+
+def validate_node_id(store: Store, id: str) -> None:
+    """
+    Refuse a malformed ID, with which Consul's servers would apply a command differently.
+
+    @raise InvalidRequest: it is no UUID, and no earlier release has stored it.
+    """
+    if id and not UUID_TEXT.fullmatch(id) and store.tables.node_by_id(id) is None:
+        problem = "is improperly formatted" if len(id) == _UUID_LENGTH else "string is wrong length"
+        raise InvalidRequest(f"Bad node ID: uuid {problem}")
 
 
 def prepare_service(service: NodeService) -> NodeService:
@@ -111,7 +116,7 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
     """Register a node, a service on it, or checks."""
     parts = (request, request.service, request.check, *(request.checks or ()))
     refuse_peer("register", *[part.peer_name for part in parts if part is not None])
-    prepare_node(request.node, request.id)
+    prepare_node(store, request.node, request.id)
     if not request.address and not request.skip_node_update:
         raise InvalidRequest("Must provide address if SkipNodeUpdate is not set")
     service = None if request.service is None else prepare_service(request.service)

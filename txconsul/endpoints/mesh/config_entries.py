@@ -22,6 +22,7 @@ from txconsul.door.method_registry import NoCommit, Rows, Rule, read, server, wr
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.endpoints.mesh.required_release import for_older_agent, gateway_entries, require_upgraded_servers
+from txconsul.endpoints.unapplied_writes import proposed_entries
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -122,7 +123,9 @@ def _entry_to_store(
     # after the last step, since the stored entry may change between steps
     WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
     existing = store.config_entries.get(entry.KIND, entry.entry_name)
-    require_for_changes(authorizer, of_entry(entry), [of_entry(existing)])
+    customizations = of_entry(entry)
+    for earlier in (existing, *proposed_entries(leader, entry)):
+        require_for_changes(authorizer, customizations, [of_entry(earlier)])
     if existing is not None:
         indexes = {"create_index": existing.create_index, "modify_index": existing.modify_index}
         if replace(entry, **indexes) == existing:

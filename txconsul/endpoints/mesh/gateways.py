@@ -53,7 +53,8 @@ MANUAL_MAX = 8
 )
 def virtual_ip_for_service(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> tuple[int, str]:
     """The virtual IP of a service; empty for none."""
-    authorizer.require("read", "service", request.service_name)
+    if not (request.peer_name and authorizer.for_imported().may("read", "service")):
+        authorizer.require("read", "service", request.service_name)
     index = store.tables.index("service-virtual-ips") or 1
     return index, store.virtual_ips.of_service(request.service_name, request.peer_name)
 
