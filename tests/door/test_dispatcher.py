@@ -31,7 +31,7 @@ from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry, KeyListRequest, KeyRequest, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
-from txconsul.records.query import Context, QueryOptions
+from txconsul.records.query import Context, FromAgent, QueryOptions
 
 
 class PlaceTests(SynchronousTestCase):
@@ -307,14 +307,29 @@ class BlockingTests(SynchronousTestCase):
         self.served.consensus.unverified.callback(None)
         self.assertEqual(self.successResultOf(answer).index, 2)
 
-    def test_leadershipIsLostMeanwhile(self) -> None:
-        """A consistent read that cannot be verified fails, and leaves nothing behind."""
-        answer = self.served.call("KVS.Get", get(b"a", min_query_index=1, require_consistent=True))
-        self.served.consensus.unverified = Deferred()
+    def lose_leadership(self, context: Context, index: int) -> Deferred[ReadResponse]:
+        """Wake a consistent query after 60 of its 100 seconds, and fail the verification. Later ones succeed."""
+        request = get(b"a", min_query_index=index, max_query_time=100 * SECOND, require_consistent=True)
+        answer: Deferred[ReadResponse] = self.served.door.call("KVS.Get", request, context)
+        self.served.clock.advance(60)
+        verifying = self.served.consensus.unverified = Deferred()
         self.write(b"a", b"2")
-        self.served.consensus.unverified.errback(NoLeader())
-        self.failureResultOf(answer, NoLeader)
+        self.served.consensus.unverified = None
+        verifying.errback(NoLeader())
+        return answer
+
+    def test_leadershipIsLostMeanwhile(self) -> None:
+        """Another agent's consistent read that cannot be verified fails, and leaves nothing behind."""
+        self.failureResultOf(self.lose_leadership(FromAgent(), 1), NoLeader)
         self.assertEqual(self.served.clock.getDelayedCalls(), [])
+
+    def test_routedAgainAfterLostLeadership(self) -> None:
+        """The consistent read of this server's own client is routed again, with the rest of its wait."""
+        answer = self.lose_leadership(Context(), 2)
+        self.served.clock.advance(35)
+        self.assertNoResult(answer)
+        self.served.clock.advance(12)
+        self.assertEqual(self.successResultOf(answer).index, 2)
 
     def test_stateIsReplaced(self) -> None:
         """A restore answers all blocking queries, whatever the new index is."""

@@ -23,7 +23,7 @@ from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_watches import TokenWatches
 from txconsul.language.duration import SECOND
-from txconsul.records.query import ITSELF, ReadRequest
+from txconsul.records.query import ITSELF, FromAgent, ReadRequest
 from txconsul.state.db.watches import Wait
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def wait_seconds(requested: int, default: float, longest: float, rng: Random) ->
 
 class Unfinished(NamedTuple):
     """
-    The result of a blocking query that a follower cannot continue.
+    The result of a blocking query that a follower or a former leader cannot continue.
 
     @ivar request: with the rest of its wait.
     """
@@ -164,9 +164,15 @@ class BlockingQuery:
         if self._read_indexes is None and self._request.options.require_consistent:
             waiting = self._server.consensus.verify()
             if waiting is not None:
-                waiting.addCallbacks(lambda _: self._read(False), self._fail)
+                waiting.addCallbacks(lambda _: self._read(False), self._on_leadership_lost)
                 return
         self._read_when_current(False)
+
+    def _on_leadership_lost(self, reason: Failure) -> None:
+        if isinstance(self._context, FromAgent):  # that agent repeats the query, and may know the new leader sooner
+            self._fail(reason)
+        else:
+            self._give_up()
 
     def _read_when_current(self, force: bool) -> None:
         """Read at once; at a follower, when it has applied a new read index."""

@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
-from txconsul.door.blocking_query import BlockingQuery
+from txconsul.door.blocking_query import BlockingQuery, Unfinished
 from txconsul.door.cached_reads import Views
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.forwarding import Forwarding, not_relayed
@@ -344,9 +344,7 @@ class Door:
         if type(outcome) is Deferred:
             outcome.addCallback(self._count_query, endpoint, request)
             if request.options.min_query_index > 0 and not server.closing:
-                return BlockingQuery(
-                    server, self.views, self.token_watches, endpoint, request, context, outcome, indexes
-                ).done
+                return self._block(endpoint, request, context, outcome, indexes)
             slices = server.slices if work is None else self._forwarded_slices
             if refuses_long_read(server, endpoint, request, context, authorizer, slices):
                 outcome.addErrback(lambda _: None).cancel()
@@ -356,10 +354,27 @@ class Door:
         if endpoint.counted_as:
             self._queries[endpoint.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
-            return BlockingQuery(
-                server, self.views, self.token_watches, endpoint, request, context, outcome, indexes
-            ).done
+            return self._block(endpoint, request, context, outcome, indexes)
         return server.read_response(index, value, view, hidden)
+
+    def _block(
+        self,
+        endpoint: Read,
+        request: ReadRequest,
+        context: Context,
+        present: ReadResult | Deferred[ReadResult],
+        indexes: ReadIndexWaiter | None,
+    ) -> object:
+        """Start a blocking query. A consistent one is routed again if this server loses its leadership."""
+        query = BlockingQuery(
+            self._server, self.views, self.token_watches, endpoint, request, context, present, indexes
+        )
+        if indexes is None and request.options.require_consistent:
+            return query.done.addCallback(self._route_unfinished, self._methods[endpoint.name], context)
+        return query.done
+
+    def _route_unfinished(self, response: object, endpoint: Endpoint, context: Context) -> object:
+        return self._route(endpoint, response.request, context, None) if type(response) is Unfinished else response
 
     def _read_state(self, method: str, request: Any, authorizer: Authorizer) -> ReadResult | Deferred[ReadResult]:
         endpoint = self._methods[method]
