@@ -98,6 +98,20 @@ class ResultTests(SynchronousTestCase):
             cluster.add(other, node="n2")
             self.assertEqual(cluster.names(), [owner])
 
+    def test_owner_without_proxy(self) -> None:
+        """A spelling without a proxy keeps its address by an instance, a config entry or a terminating gateway."""
+        clusters = [Cluster("allow") for _ in range(3)]
+        for cluster in clusters:
+            cluster.register("n1", proxy("p", "db"))
+            cluster.register("n2", proxy("q", "DB"))
+            cluster.add("DB", node="n2")
+        clusters[0].add("db")
+        clusters[1].put("service-defaults", "db")
+        clusters[2].put("terminating-gateway", "out", Services=[{"Name": "db"}])
+        for cluster in clusters:
+            cluster.deregister("n1", "p")
+            self.assertEqual(cluster.names(), ["db"])
+
     def test_wildcard_is_no_upstream(self) -> None:
         """Neither a terminating gateway for all services nor a service of that name makes C{*} an upstream."""
         cluster = Cluster("allow")
@@ -217,6 +231,18 @@ class WakingTests(SynchronousTestCase):
         waiting = cluster.wait()
         cluster.register("n1", proxy("p", "db"))
         self.assertEqual(names_in(self.successResultOf(waiting)), ["db"])
+
+    def test_by_renaming(self) -> None:
+        """When nothing has the first spelling any more, the query returns the one that is in the mesh."""
+        for order in ("p", "db"), ("db", "p"):
+            cluster = Cluster("allow")
+            for node, name in ("n1", "db"), ("n2", "DB"):
+                cluster.register(node, proxy("p", name))
+                cluster.add(name, node=node)
+            cluster.deregister("n1", order[0])
+            waiting = cluster.wait()
+            cluster.deregister("n1", order[1])
+            self.assertEqual(names_in(self.successResultOf(waiting)), ["DB"])
 
     def test_only_by_own_intentions(self) -> None:
         """Otherwise not even new services do, or other sources of the same destination."""

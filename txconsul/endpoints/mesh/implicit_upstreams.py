@@ -23,7 +23,8 @@ from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.mesh.intentions import ANY
 from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
-from txconsul.state.db.watches import Key, instances, virtual_ip
+from txconsul.state.db.watches import Key, config_entries, instances, mesh_instances, table, virtual_ip
+from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.state.schema.upstream_names import DESTINATIONS, IMPORTED, SERVICES, NameList, decisions_for
 
 if TYPE_CHECKING:
@@ -56,7 +57,8 @@ def _service_watch_keys(store: Store, request: IntentionUpstreamsRequest) -> lis
     decisions, allows_others = _policy(store, request)
     names = store.tables.upstream_names
     if allows_others:
-        return [SERVICES, *map(virtual_ip, names.services.repeated())]
+        keys = [key(name) for name in names.services.repeated() for key in (virtual_ip, instances, mesh_instances)]
+        return [SERVICES, table("config-entries"), config_entries(TERMINATING), *keys] if keys else [SERVICES]
     return [instances(name) for name in decisions if names.destinations.has(name)]
 
 
@@ -87,7 +89,9 @@ def _allowed(
     denied = {name.lower() for name, allowed in decisions.items() if not allowed}
     denied |= {request.service_name.lower(), SERVERS_SERVICE, ANY}
     # Spellings of one name share a virtual address. Only its owner is listed, so that no other gets its connections.
-    owners = {name: store.virtual_ips.owner(name) for name in names.repeated()} if allows_others else {}
+    owners = {name: store.virtual_ips.present_owner(name) for name in names.repeated()} if allows_others else {}
+    if owners:
+        index = max(index, store.tables.index("services"))
     allowed: list[ServiceName] = []
     for start in range(0, len(candidates), _STEP_NAMES):
         if start:

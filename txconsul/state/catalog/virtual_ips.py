@@ -29,6 +29,7 @@ from txconsul.records.mesh.virtual_ip import (
     virtual_ipv6,
 )
 from txconsul.state.schema.gateway_kinds import TERMINATING
+from txconsul.state.schema.names import mesh_name
 from txconsul.state.schema.tables import Tables
 
 #: The system metadata entry that enables virtual addresses.
@@ -99,6 +100,24 @@ class VirtualIPs:
         """
         row = self._tables.virtual_ips.rows.get(("", name.lower()))
         return None if row is None else row.service.service_name.name
+
+    def present_owner(self, name: str) -> str | None:
+        """
+        Return the L{owner} of a name in lower case; or, if nothing has that spelling any more, one in the mesh.
+
+        The address is not released while any spelling is in use, so a renamed service never becomes its owner.
+        """
+        tables, owner = self._tables, self.owner(name)
+        if owner is None or (TERMINATING, name) in tables.gateways_by_service:
+            return owner
+        rows = tables.services.rows
+        entries = [tables.config_entries.rows.get((kind, name)) for kind in ADDRESSED_KINDS]
+        if any(entry is not None and entry.entry_name == owner for entry in entries) or any(
+            rows[key].service == owner for key in tables.services_by_name.unsorted_keys(name)
+        ):
+            return owner
+        in_mesh = {mesh_name(rows[key]) or owner for key in tables.services_by_mesh_name.unsorted_keys(name)}
+        return owner if owner in in_mesh else min(in_mesh, default=owner)
 
     def _shown(self, ip: bytes | None) -> str:
         return (virtual_ipv6 if self.shows_ipv6 else virtual_ipv4)(_ip_to_number(ip))
