@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet import reactor
 from twisted.internet.defer import inlineCallbacks
 from twisted.internet.error import ConnectionRefusedError
+from twisted.internet.protocol import DatagramProtocol
 from twisted.names.client import Resolver
 from twisted.trial.unittest import TestCase
 
@@ -15,6 +16,7 @@ from txconsul.agent.listeners import listeners
 from txconsul.configuration import ConfigurationError
 from txconsul.http import server as http_server
 from txconsul.testing import TestServer
+from txconsul.testing.free_ports import FreePorts
 
 
 class TestServerTests(TestCase):
@@ -38,6 +40,16 @@ class TestServerTests(TestCase):
         yield server.stop()
         yield server.stop()
         yield self.assertFailure(server.request("GET", "/v1/kv/a"), ConnectionRefusedError)
+
+    async def test_outgoing_datagrams(self) -> None:
+        """Each socket of a UDP check, a recursor or statsd gets a port of its own."""
+        network, numbers = FreePorts(reactor), set()
+        self.addCleanup(network.close)
+        for _ in range(2):
+            port = await network.datagrams("udp:0:interface=127.0.0.1", DatagramProtocol())
+            self.addCleanup(port.stopListening)
+            numbers.add(port.getHost().port)
+        self.assertEqual(len(numbers), 2)
 
     @inlineCallbacks
     def test_reset(self) -> Any:

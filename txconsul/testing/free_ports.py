@@ -62,4 +62,6 @@ class FreePorts(DirectNetwork):
     def datagrams(self, description: str, receiver: DatagramProtocol) -> Deferred[IListeningPort]:
         """See L{INetwork}."""
         number, _ = parse_datagrams(description)
+        if not number:  # for outgoing datagrams
+            return super().datagrams(description, receiver)
         return super().datagrams(f"udp:{self.port(number)}:interface={LOOPBACK}", receiver)
