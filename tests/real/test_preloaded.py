@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 from pathlib import Path
 
 from tests.real.process import Process, ProcessTestCase, until
@@ -66,6 +67,13 @@ class PreloadedTests(ProcessTestCase):
         self.addCleanup(os.kill, supervisor, signal.SIGCONT)
         os.kill(command.popen.pid, signal.SIGKILL)
         self.comes(lambda: runs(agent), False)
+
+    def test_modules_of_project(self) -> None:
+        """A file in the working directory does not replace a module of the background process."""
+        (self.directory / "http.py").touch()
+        file = self.configuration(data_dir="")
+        program = sys.executable, "-P", "-m", "txconsul", "agent", "-dev", "-config-file", file
+        self.wait_until_it_serves(self.run_program(*program, env={VARIABLE: "1"}, umask=0o27))
 
     def test_invalid(self) -> None:
         """A wrong value is refused by its name."""

@@ -139,14 +139,15 @@ def _check_user(connection: socket.socket) -> None:
 
 
 def _start_background_process(listener: socket.socket, seconds: int) -> None:
-    """Start the background process."""
+    """Start the background process, which finds modules where this one does."""
     import subprocess
 
     subprocess.Popen(
-        [sys.executable, "-c", f"from {__name__} import serve; serve({listener.fileno()}, {seconds})"],
+        [sys.executable, "-P", "-c", f"from {__name__} import serve; serve({listener.fileno()}, {seconds})"],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
+        env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
         pass_fds=[listener.fileno()],
         start_new_session=True,
     )
