@@ -105,6 +105,13 @@ class RemoteTokensTests(SynchronousTestCase):
         self.failureResultOf(first.known, ACLNotFound)
         self.failureResultOf(second.known, ACLNotFound)
 
+    def test_reservedSecret(self) -> None:
+        """The servers' error for a reserved secret is a refusal, so C{down_policy} gives it no permissions."""
+        for settings in ({"down_policy": "allow"}, {"default_policy": "allow"}):
+            tokens = self.make(**settings)
+            self.servers.problem = InvalidRequest("rpc error making call: Cannot resolve root ACL")
+            self.failureResultOf(self.assertRaises(TokenUnresolved, tokens.authorizer, "manage").known, InvalidRequest)
+
     def test_unknownIsNotExtended(self) -> None:
         """With C{async-cache}, a token that could not be resolved in an outage works at its first use afterwards."""
         tokens = self.make(down_policy="async-cache")

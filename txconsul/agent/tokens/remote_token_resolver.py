@@ -34,7 +34,7 @@ from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.door.token_resolver import ACLNotFound
+from txconsul.door.token_resolver import ACLNotFound, RootDenied
 from txconsul.endpoints.acl import queries, tokens
 from txconsul.errors import (
     ACLDisabled,
@@ -592,4 +592,4 @@ def _cancel_timer(result: Failure | None, timer: IDelayedCall) -> Failure | None
 
 
 def _is_refusal(error: BaseException | None) -> bool:
-    return isinstance(error, PermissionDenied) or is_acl_not_found(error)
+    return isinstance(error, PermissionDenied) or is_acl_not_found(error) or RootDenied.text in str(error)
