@@ -131,6 +131,12 @@ class SingleServerTests(MetricsTestCase):
             self.cluster.advance(100)
             self.assertLess(abs(self.value(name) - (before - 100)), 1)
 
+    def test_rotatedAuthority(self) -> None:
+        """A new root signs by itself. Its cross-signed certificate, which ends after a week, does not count."""
+        config = {"PrivateKeyType": "ec", "PrivateKeyBits": 384}
+        self.ask("PUT", "connect/ca/configuration", {"Provider": "consul", "Config": config})
+        self.assertLess(abs(self.value("mesh.active-signing-ca.expiry") / 86400 - 3650), 2)
+
     @changes("fsm.ca.leaf fsm.intention intention.apply")
     def test_operations(self) -> None:
         """Intentions and certificates are applied by operation."""

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from math import nan
 
-from cryptography.x509 import load_pem_x509_certificate
-
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.server.server import ServerService
+from txconsul.connect.root_records import signer_ends
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -68,14 +67,9 @@ def authority_gauges(server: ServerService, now: float) -> Iterator[Gauge]:
     if root is not None:
         root_expiry = signing_expiry = unpack_time(root.not_after) / SECOND
         if root.intermediate_certs:
-            signing_expiry = _expiry_of(root.intermediate_certs[-1])
+            signing_expiry = signer_ends(root)
     yield Gauge("mesh.active-root-ca.expiry", root_expiry - now)
     yield Gauge("mesh.active-signing-ca.expiry", signing_expiry - now)
-
-
-def _expiry_of(certificate: str) -> float:
-    """When a certificate in PEM format expires, in seconds since 1970."""
-    return load_pem_x509_certificate(certificate.encode()).not_valid_after_utc.timestamp()
 
 
 def state_gauges(server: ServerService, datacenter: str) -> Iterator[Gauge]:
