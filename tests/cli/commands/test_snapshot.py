@@ -22,6 +22,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.vectors import load
+from txconsul.cli.commands.snapshot import save_restore
 from txconsul.cli.commands.snapshot.inspect import KeyGrouping, RecordTotals, survey
 from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.records.command import Command
@@ -312,12 +313,26 @@ class SaveTests(FileTestCase):
         self.assertEqual(invoke("snapshot", "save", str(name), agent=self.agent(archive())).status, 0)
 
     def test_readableLeftover(self) -> None:
-        """The snapshot does not get the mode of a file that has its temporary name."""
+        """The snapshot does not get the mode of a file that an earlier run has left."""
         name = self.folder() / "a.snap"
         Path(f"{name}.unverified").touch()
         os.chmod(f"{name}.unverified", 0o644)
         invoke("snapshot", "save", str(name), agent=self.agent(archive()))
         self.assertEqual(name.stat().st_mode & 0o777, 0o600)
+
+    def test_overlappingRuns(self) -> None:
+        """A run that fails does not touch the file that another run with the same name has just verified."""
+        name = self.folder() / "a.snap"
+
+        def verify(path: str) -> int:
+            patch.restore()
+            expiring = save_restore.verify_snapshot(path)
+            self.assertEqual(invoke("snapshot", "save", str(name), agent=self.agent(archive()[:200])).status, 1)
+            return expiring
+
+        patch = self.patch(save_restore, "verify_snapshot", verify)
+        self.assertEqual(invoke("snapshot", "save", str(name), agent=self.agent(archive())).status, 0)
+        self.assertEqual((name.read_bytes(), os.listdir(name.parent)), (archive(), ["a.snap"]))
 
     def test_expiringKeys(self) -> None:
         """A warning says how many keys expire, for Consul would keep them. The field's name alone does not count."""
@@ -370,12 +385,9 @@ class SaveTests(FileTestCase):
             "Error saving snapshot: Unexpected response code: 403 (Permission denied)\n",
         )
         outcome = invoke("snapshot", "save", "no/such/a.snap", agent=self.agent(archive()))
-        self.assertEqual(
-            (outcome.status, outcome.err),
-            (
-                1,
-                "Error writing unverified snapshot file: open no/such/a.snap.unverified: no such file or directory\n",
-            ),
+        self.assertEqual(outcome.status, 1)
+        self.assertRegex(
+            outcome.err, r"^Error writing unverified snapshot file: open no/such/a.snap.\w+.unverified: no such file"
         )
 
     def test_readOnly(self) -> None:
@@ -388,8 +400,8 @@ class SaveTests(FileTestCase):
         self.patch(os, "open", refuse)
         self.patch(os, "remove", refuse)
         outcome = invoke("snapshot", "save", name, agent=self.agent(archive()))
-        text = f"Error writing unverified snapshot file: open {name}.unverified: read-only file system\n"
-        self.assertEqual((outcome.status, outcome.err), (1, text))
+        self.assertEqual(outcome.status, 1)
+        self.assertRegex(outcome.err, "^Error writing unverified snapshot file: open .*: read-only file system$")
 
 
 class PipeTests(SynchronousTestCase):

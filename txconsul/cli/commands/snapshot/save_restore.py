@@ -51,7 +51,7 @@ def save(call: Call) -> None:
     file = file_argument(call)
     client = call.client()
     name = _file_name(client, file, (call.flags["append-filename"] or "").split(","))
-    unverified = name + ".unverified"
+    unverified = f"{name}.{os.urandom(4).hex()}.unverified"  # another run may save to the same name
     try:
         response = client.call("GET", "/v1/snapshot", error_prefix="Error saving snapshot")
         _write(response, unverified)
@@ -67,9 +67,7 @@ def save(call: Call) -> None:
 def _write(response: APIResponse, name: str) -> None:
     """Write the file for its owner only, since it contains tokens."""
     try:
-        if os.path.lexists(name) and os.lstat(name).st_mode & 0o077:  # it would keep its mode
-            os.remove(name)
-        descriptor = os.open(os.fsencode(name), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        descriptor = os.open(os.fsencode(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with open(descriptor, "wb") as file:
             while piece := response.read(_CHUNK_BYTES):
                 file.write(piece)
