@@ -66,6 +66,14 @@ class TLSTests(SynchronousTestCase):
         os.unlink("consul-agent-ca.pem")
         self.assertEqual(self.refused("ca", "create"), "consul-agent-ca-key.pem already exists.\n")
 
+    def test_invalidNames(self) -> None:
+        """A name that a certificate cannot have is an error message. A common name may have 64 characters."""
+        for words in (["-common-name=" + "a" * 65], ["-cluster-id=ä"], ["-name-constraint", "-domain=ä"]):
+            self.assertIn("Error creating the CA: ", self.refused("ca", "create", *words))
+        self.made("ca", "create", "-common-name=" + "a" * 64)
+        for word in ("-dc=" + "a" * 60, "-additional-dnsname=ä"):
+            self.assertIn("Error creating the certificate: ", self.refused("cert", "create", "-client", word))
+
     def test_names(self) -> None:
         """Each kind has the names and the uses that agents look for."""
         self.made("ca", "create")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.language.go.flags import BOOL, INT, LIST, STRING, Flag
 
@@ -54,7 +54,9 @@ def create_ca(call: Call) -> None:
     uri = f"spiffe://{flags['cluster-id']}.{domain}".lower() if flags["cluster-id"] else ""
     if flags["days"] < 0:
         raise Failed("-days must not be negative")
-    save(new_authority(flags["common-name"], flags["days"] or _DAYS_OF_ZERO, domains, uri), certificate, key)
+    with failing("Error creating the CA: a name is invalid", ValueError):
+        pair = new_authority(flags["common-name"], flags["days"] or _DAYS_OF_ZERO, domains, uri)
+    save(pair, certificate, key)
     call.print(f"==> Saved {certificate}")
     call.print(f"==> Saved {key}")
 
@@ -125,7 +127,8 @@ def create_certificate(call: Call) -> None:
         call.print(_WARNING)
     call.print(f"==> Using {ca} and {key}")
     usages = [] if kind == "cli" else [SERVER_AUTH, CLIENT_AUTH]
-    pair = authority.sign([*names, common_name, "localhost"], addresses, usages, common_name, flags["days"])
+    with failing("Error creating the certificate: a name is invalid", ValueError):
+        pair = authority.sign([*names, common_name, "localhost"], addresses, usages, common_name, flags["days"])
     files = _unused_file_names(f"{datacenter}-{kind}-{domain}")
     save(pair, *files)
     for name in files:
