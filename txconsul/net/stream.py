@@ -18,6 +18,7 @@ from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 from twisted.internet.error import ConnectionAborted, ConnectionDone, ConnectionLost
 from twisted.internet.interfaces import (
     IAddress,
+    IDelayedCall,
     IHalfCloseableProtocol,
     IProtocol,
     IReactorTime,
@@ -69,6 +70,7 @@ class Stream:
     __slots__ = (
         "_before_send",
         "_close_reason",
+        "_close_timer",
         "_family",
         "_half_closeable",
         "_is_shut_down",
@@ -113,6 +115,7 @@ class Stream:
         self._write_ended = self._is_shut_down = False
         self._lost = False
         self._close_reason: BaseException | None = None
+        self._close_timer: IDelayedCall | None = None
         self._producer: Any = None
         self._producer_streaming = False
         self._producer_paused = False
@@ -180,6 +183,9 @@ class Stream:
         if self._lost:
             return
         self._lost = True
+        timer, self._close_timer = self._close_timer, None
+        if timer is not None and timer.active():
+            timer.cancel()
         self._poller.remove(self)
         if self._resets and self.disconnecting and isinstance(reason.value, ConnectionDone) and not self._unsent:
             self._set_reset(False)
@@ -318,6 +324,17 @@ class Stream:
                 self._poller.send(self)
         elif not self._unsent:
             self._close_soon(ConnectionDone())
+
+    def close_when_stalled(self, seconds: float) -> None:
+        """Call L{loseConnection} after so many seconds, counted from now or from when the peer last takes data."""
+        if self._close_timer is None and not self._lost:
+            self._close_timer = self._reactor.callLater(seconds, self._close_if_stalled, seconds)
+
+    def _close_if_stalled(self, seconds: float) -> None:
+        if (left := seconds - self.stalled_seconds()) > 0:
+            self._close_timer = self._reactor.callLater(left, self._close_if_stalled, seconds)
+        else:
+            self.loseConnection()
 
     def loseWriteConnection(self) -> None:
         """See L{ITCPTransport}: half-close once everything written is sent; continue reading."""

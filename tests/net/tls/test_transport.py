@@ -119,6 +119,43 @@ class TransportTests(SynchronousTestCase):
         self.assertEqual(producer.calls, ["pause", "resume"])
         self.assertEqual(len(b"".join(self.client.records())), 1_000_000)
 
+    def test_peerNeverCloses(self) -> None:
+        """The socket is closed two minutes after a close_notify that the peer ignores."""
+        self.establish()
+        self.tls.loseConnection()
+        self.receive()
+        self.clock.advance(119)
+        self.assertNotEqual(self.stream.fileno(), -1)
+        self.clock.advance(1)
+        self.assertEqual(self.stream.fileno(), -1)
+
+    def test_slowPeerMayClose(self) -> None:
+        """The time for the peer's close counts from when it last took data."""
+        self.establish()
+        self.patch(Stream, "stalled_seconds", lambda _: max(self.clock.seconds() - 500, 0))
+        self.tls.loseConnection()
+        self.receive()
+        self.clock.pump([1] * 619)
+        self.assertNotEqual(self.stream.fileno(), -1)
+        self.clock.advance(1)
+        self.assertEqual(self.stream.fileno(), -1)
+
+    def test_halfCloseHasNoLimit(self) -> None:
+        """A connection that has only stopped sending stays open."""
+        self.establish()
+        self.tls.loseWriteConnection()
+        self.receive()
+        self.clock.advance(1000)
+        self.assertNotEqual(self.stream.fileno(), -1)
+
+    def test_closeLeavesNoTimer(self) -> None:
+        """The time limit ends with the connection."""
+        self.establish()
+        self.tls.loseConnection()
+        self.tls.abortConnection()
+        self.clock.advance(0)
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
     def test_close(self) -> None:
         """What was written is sent before close_notify, and the connection ends with that of the peer."""
         self.establish()

@@ -43,6 +43,8 @@ from txconsul.net.tls.records import RECORD_BYTES_MAX, records_of
 
 #: Makes OpenSSL's connections.
 Creator = CertificateOptions | IOpenSSLClientConnectionCreator | IOpenSSLServerConnectionCreator
+#: Seconds for which a closing L{Stream} waits for a peer that neither takes data nor closes.
+PEER_CLOSE_SECONDS = 120.0
 
 _log = Logger()
 
@@ -335,6 +337,8 @@ class TLSTransport:
                 self._protocol.writeConnectionLost()
         if self._read_ended and self.disconnecting:
             self._close()
+        elif self.disconnecting and self._stream is not None:
+            self._stream.close_when_stalled(PEER_CLOSE_SECONDS)
 
     def _close(self, error: SSL.Error | None = None) -> None:
         """Send OpenSSL's last bytes, such as an alert, and close the connection."""
