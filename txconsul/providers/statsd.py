@@ -35,8 +35,8 @@ BATCH_PACKETS, BATCH_SECONDS = 16, 0.01
 #: Bytes that wait for a slow statsite. Above this, the rest of an interval is dropped.
 WAITING_BYTES_MAX = 4 * 1024 * 1024
 
-#: Characters that separate parts of a line.
-_SEPARATORS = re.compile(r"[\s:|,]")
+#: Characters that separate parts of a line, or stand for bytes that are not UTF-8.
+_SEPARATORS = re.compile(r"[\s:|,\ud800-\udfff]")
 
 UNIX = "unix://"
 _TOO_SLOW = "the receiver reads too slowly"

@@ -89,6 +89,12 @@ class FormatTests(SynchronousTestCase):
             list(dogstatsd_lines(metrics.statsd_metrics(), ())), [b"consul.query:1|c|#service:a_b_1_c_x_y\n"]
         )
 
+    def test_invalidText(self) -> None:
+        """A client's bytes that are not UTF-8 are replaced, so that the other metrics are still sent."""
+        metrics = Metrics()
+        metrics.counters("query", "tag").add("a\udcff")
+        self.assertEqual(list(statsd_lines(metrics.statsd_metrics())), [b"consul.query.a_:1.000000|c\n"])
+
     def test_packets(self) -> None:
         """Datagrams have whole lines and fit into a frame."""
         lines = [b"%d:1|c\n" % number for number in range(1000)]
