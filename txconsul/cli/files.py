@@ -39,9 +39,7 @@ def secret_file(name: str) -> Iterator[TextIO]:
 
     @raise OSError: it cannot be written.
     """
-    temporary = os.fsencode(f"{name}.tmp")
-    with suppress(FileNotFoundError):  # a leftover would keep its mode
-        os.remove(temporary)
+    temporary = os.fsencode(f"{name}.{os.urandom(4).hex()}.tmp")  # another run may write the same name
     try:
         with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:
             yield file

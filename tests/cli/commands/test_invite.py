@@ -8,6 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.cli.files import secret_file
 
 STORED = {"ID": "0a", "Role": "client", "Datacenter": "dc1", "Uses": 1, "ExpirationTime": "2030-01-02T03:04:05.6Z"}
 
@@ -34,6 +35,14 @@ class InviteTests(SynchronousTestCase):
             earlier.touch(0o644)
         outcome, _ = create(f"-output={path}")
         self.assertEqual((outcome.out, path.read_text(), path.stat().st_mode & 0o777), (b"", "the-line\n", 0o600))
+
+    def test_overlappingOutput(self):
+        """Two runs that write the same file both succeed, and the later one's content stays."""
+        path = Path(self.mktemp())
+        with secret_file(str(path)) as file:
+            self.assertEqual(create(f"-output={path}")[0].status, 0)
+            file.write("later")
+        self.assertEqual(path.read_text(), "later")
 
     def test_wrongOutput(self):
         """No invitation is made if its file cannot be written."""
