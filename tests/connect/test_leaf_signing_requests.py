@@ -40,6 +40,11 @@ class WantedTests(SynchronousTestCase):
         for id in (WEB, AgentID(TRUST, "dc1", "n"), GatewayID(TRUST, "dc1"), ServerID(TRUST, "dc1")):
             self.assertEqual(wanted(request(id)).id, id)
 
+    def test_upperCase(self) -> None:
+        """The certificate has the trust domain in lower case, since intentions match no other spelling."""
+        names = wanted(request(ServiceID(TRUST.upper(), "dc1", "web"))).names
+        self.assertEqual(names.get_values_for_type(x509.UniformResourceIdentifier), [str(WEB)])
+
     def test_newAgent(self) -> None:
         """An agent that does not know the trust domain yet gets a certificate with the right one."""
         found = wanted(request(AgentID("unknown", "dc1", "n"), "localhost"))
@@ -66,6 +71,7 @@ class WantedTests(SynchronousTestCase):
             ((uri, other), "invalid number of URIs: 2"),
             ((uri, x509.RFC822Name("a@b.c")), "email addresses"),
             ((uri, x509.DNSName(f"a;URI={WEB}")), "invalid DNS name"),
+            ((uri, x509.DNSName(str(ServiceID(TRUST, "dc1", "admin")))), "invalid DNS name"),
             ((uri, x509.DNSName("server.dc1.consul")), "the name of a server"),
             ((uri, x509.DNSName("n1.Server.dc2.CONSUL")), "the name of a server"),
             ((uri, x509.DNSName(f"server.dc1.peering.{TRUST}")), "the name of a server"),

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.x509.oid import NameOID
+from msgspec.structs import replace
 
 from txconsul.connect.certificate_parsing import BadCertificate, PublicKey, extension, read_request
 from txconsul.connect.spiffe import (
@@ -31,8 +32,8 @@ from txconsul.connect.spiffe import (
 Identity = ServiceID | AgentID | GatewayID | ServerID
 
 #: Some verifiers drop spaces and control characters. With the separators, a name could add another service's URI to
-#: the header C{x-forwarded-client-cert}.
-_INVALID_IN_NAME = re.compile('[^!-~]|[=;,"]')
+#: the header C{x-forwarded-client-cert}. With slashes, it could be that URI: Envoy applies intentions to DNS names too.
+_INVALID_IN_NAME = re.compile('[^!-~]|[=;,"/]')
 #: In DNS, these labels name a kind of lookup and no datacenter. Gateways need names such as C{*.ingress.consul}.
 _LOOKUP_KINDS = frozenset({"ingress", "api-gateway", "service", "connect", "virtual", "node", "query"})
 
@@ -139,4 +140,4 @@ def _validate_identity(id: SpiffeID, datacenter: str, trust: str) -> Identity:
         return AgentID(trust, id.datacenter, id.node)
     if id.host.lower() != trust:
         raise BadCertificate(f"SPIFFE ID in CSR from a different trust domain: {id.host}, we are {trust}")
-    return id
+    return replace(id, host=trust)  # no intention would match another letter case
