@@ -59,9 +59,23 @@ class LeafTests(SynchronousTestCase):
         self.assertLessEqual(self.leaf.next_deadline() or 99, 40)
 
     def test_late(self) -> None:
-        """A certificate that is old when it arrives is renewed immediately."""
+        """A stored certificate that is old is renewed immediately."""
         self.leaf.signed("a", 0, 100, 95)
         self.assertTrue(self.asked(95))
+
+    def test_clockAhead(self) -> None:
+        """A new certificate that seems old is renewed after a minute, or after half of its remaining time."""
+        for now, due in ((9990, 9995), (19500, 19560)):
+            self.leaf.want(now)
+            self.leaf.signed("a", 0, round(now, -4), now)
+            self.assertEqual(self.leaf.next_deadline(), due)
+
+    def test_clockCorrected(self) -> None:
+        """The renewal of a certificate that seemed expired does not move beyond its real expiry."""
+        self.leaf.want(5000)
+        self.leaf.signed("a", 0, 1000, 5000)
+        self.leaf.moved(5000, 5001)
+        self.assertEqual(self.leaf.next_deadline(), 5060)
 
     def test_wanted(self) -> None:
         """A client's query requests a certificate only if there is no valid one, and no pending request."""

@@ -44,9 +44,14 @@ class RequestLeaf(Struct, frozen=True):
 
 
 class Leaf:
-    """One certificate, which may not exist yet."""
+    """
+    One certificate, which may not exist yet.
+
+    @ivar came_expired: whether it had expired when the CA sent it, so that a clock is wrong.
+    """
 
     def __init__(self, rng: Random) -> None:
+        self.came_expired = False
         self._rng = rng
         self._signer = self._active = ""
         self._starts = self._ends = 0.0
@@ -84,13 +89,15 @@ class Leaf:
         If the key is not the active one, the certificate is renewed early, but only once for each call of L{root}.
         After that, it is the agent's roots that are outdated.
         """
-        self._asking = False
+        is_new, self._asking = self._asking, False
+        self.came_expired = is_new and now >= ends
         self._signer = signer
         self._starts, self._ends = starts, ends
         self._failures = 0
         latest = starts + (ends - starts) * LATEST_SHARE
-        # If the new one has already expired, a clock is wrong, and an immediate request would not help.
-        soonest = now if now < ends else now + RETRY.longest
+        # If the new one is already old or expired, a clock is wrong, and an immediate request would not help.
+        pause = min(max((ends - now) / 2, RETRY.first), RETRY.longest) if is_new else 0.0
+        soonest = now + (pause if now < ends else RETRY.longest)
         earliest = max(starts + (ends - starts) * EARLIEST_SHARE, soonest)
         self._due = earliest + self._rng.random() * max(latest - earliest, 0.0)
         self._renew_if_early(now, RETRY.longest)
@@ -110,7 +117,7 @@ class Leaf:
         """The wall clock was changed: the certificate expires this much later, or earlier, on the driver's clock."""
         self._starts += seconds
         self._ends += seconds
-        if self._due is not None:
+        if self._due is not None and not self.came_expired:
             self._due += seconds
         if now < self._starts:
             self._renew_if_early(now, self._rng.random() * SPREAD_SECONDS)

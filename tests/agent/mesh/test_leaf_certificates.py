@@ -292,6 +292,15 @@ class LeavesTests(SynchronousTestCase):
         self.clock.pump([1.0] * 600)
         self.assertLess(len(self.authority.signed), 12)
 
+    def test_clockWrongWhileWatched(self) -> None:
+        """A blocking query waits for the next renewal of a certificate that seemed expired when it was issued."""
+        self.set_by = 10 * DAY
+        waiting = self.leaves.of_service("web", "", self.get().index, 0.0)
+        self.clock.advance(59)
+        self.assertNoResult(waiting)
+        self.clock.pump([1.0, 1.0])
+        self.successResultOf(waiting)
+
     def test_many(self) -> None:
         """The number of certificates is limited; those that were never issued are dropped, too."""
         with patch("txconsul.agent.mesh.leaf_certificates.CACHED_MAX", 3):

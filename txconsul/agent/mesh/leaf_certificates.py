@@ -280,7 +280,7 @@ class LeafCertificates(Service):
         index = 0 if leaf.issued is None else leaf.issued.modify_index
         if valid and min_index and (index > min_index or min_index == leaf.replaced_index != index):
             return self._response(leaf, CacheStatus(True, now - leaf.issued_at))
-        if not min_index or not valid:
+        if not min_index or not (valid or leaf.life.came_expired):
             leaf.life.want(now)
             leaf.driver.schedule_drain()
             if leaf.issued is not None and leaf.life.good(now):
