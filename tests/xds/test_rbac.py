@@ -250,6 +250,13 @@ class RulesTests(SynchronousTestCase):
         found = rbac_rules([intention], TRUST, default_allow=True, is_http=True)
         self.assertEqual([lets_in(found, "web", one) for one in ({}, {"x": "2"}, {"x": "1"})], [False, False, True])
 
+    def test_manyPermissions(self) -> None:
+        """The rules grow linearly with a list of allowed paths."""
+        paths = [IntentionHTTPPermission(path_exact=f"/{at}") for at in range(50)]
+        permissions = tuple(IntentionPermission(action="allow", http=path) for path in paths)
+        intention = Intention(source_name="web", permissions=permissions)
+        self.assertEqual(str(rbac_rules([intention], TRUST, default_allow=False, is_http=True)).count("url_path"), 50)
+
     def test_exactly(self) -> None:
         """A name is not a pattern, and another trust domain does not match."""
         found = rbac_rules([Intention(source_name="we.b", action="allow")], TRUST, default_allow=False, is_http=False)

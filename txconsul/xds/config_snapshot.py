@@ -31,6 +31,7 @@ class Proxy(Record, frozen=True):
     @ivar agent_address: the address that this agent advertises.
     @ivar envoy_version: empty if it is unknown.
     @ivar admin: the address of Envoy's admin interface; None if it is unknown.
+    @ivar reserved_hosts: those of a gateway that its certificate cannot have.
     """
 
     service: NodeService
@@ -43,6 +44,7 @@ class Proxy(Record, frozen=True):
     check_paths: tuple[ExposePath, ...] | None = None
     agent_address: str = ""
     envoy_version: str = ""
+    reserved_hosts: frozenset[str] = frozenset()
 
 
 def make_proxy(
@@ -112,6 +114,8 @@ class ConfigSnapshot(Record, frozen=True):
             out.missing(f"Config.{name} has no effect for the kind {self.proxy.service.kind}")
         for problem in self.proxy.settings.problems:
             out.problem(f"Config.{problem}")
+        for host in sorted(self.proxy.reserved_hosts):
+            out.problem(f"the host {host} is left out of the gateway's certificate: it covers the name of a server")
         if problem := usable_access_logs(proxy.access_logs)[1]:
             out.problem(problem)
         if proxy.expose.checks and self.proxy.check_paths is None:

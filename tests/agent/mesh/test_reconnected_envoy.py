@@ -102,6 +102,16 @@ class LoadingTests(MeshTestCase):
         self.first_results = {"Catalog.ListServices": 1000}
         self.assert_waits_until_limit(self.reconnect("mesh-gateway"))
 
+    def test_unknownProvider(self) -> None:
+        """The update waits for a JWT provider, without which a caller's own header with claims would pass."""
+        self.sidecar()
+        self.write("service-defaults", "web", Protocol="http")
+        self.write("jwt-provider", "login", JSONWebKeySet={"Local": {"Filename": "keys"}})
+        sources = [{"Name": "db", "Action": "allow"}]
+        self.write("service-intentions", "web", Sources=sources, JWT={"Providers": [{"Name": "login"}]})
+        self.first_results = {"ConfigEntry.Get jwt-provider": NoKnownServers}
+        self.assert_waits_until_limit(self.reconnect())
+
     def test_afterLongOutage(self) -> None:
         """The time without the required data does not count for the limit."""
         self.slow_upstreams(3)

@@ -49,7 +49,7 @@ class StreamTests(SynchronousTestCase):
         context.first_rate.request = lambda update: self.clock.callLater(0, update)
         context.first_rate.slices.queue = self.run_update
         context.registration_source.return_value.get.return_value = registration
-        self.stream = XDSStream(Mock(id="proxy"), "secret", context, Mock(), self.refusals.append, Mock())
+        self.stream = XDSStream(Mock(id="proxy"), "secret", context, Mock(), self.refusals.append, MagicMock())
         self.clock.advance(0)
 
     def resolve(self, secret):

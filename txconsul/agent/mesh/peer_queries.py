@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from cryptography import x509
 from twisted.internet.task import deferLater
+from twisted.logger import Logger
 
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries, Request
+from txconsul.connect.certificate_parsing import UNREADABLE
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import peering
@@ -25,6 +28,8 @@ from txconsul.records.peering import (
 
 T = TypeVar("T")
 Item = TypeVar("Item")
+
+_log = Logger("txconsul.agent")
 
 
 def peers_of_service(queries: Queries, name: str, kind: str = "") -> Sequence[PeerTrust]:
@@ -54,10 +59,23 @@ def imported_instances(queries: Queries, name: str, peer: str) -> Sequence[Check
 
 def _trusts(bundles: Sequence[PeeringTrustBundle | None]) -> list[PeerTrust]:
     return [
-        PeerTrust(name=bundle.peer_name, trust_domain=bundle.trust_domain, root_pems=bundle.root_pems)
+        PeerTrust(name=bundle.peer_name, trust_domain=bundle.trust_domain, root_pems=_readable_roots(bundle))
         for bundle in bundles
         if bundle is not None
     ]
+
+
+def _readable_roots(bundle: PeeringTrustBundle) -> tuple[str, ...]:
+    """Return a peer's roots without malformed ones, for which Envoy would reject the roots of this cluster too."""
+    roots = []
+    for pem in bundle.root_pems:
+        try:
+            x509.load_pem_x509_certificates(pem.encode())
+        except UNREADABLE:
+            _log.warn("A malformed root certificate of a peer is ignored peer={peer}", peer=bundle.peer_name)
+        else:
+            roots.append(pem)
+    return tuple(roots)
 
 
 def _addresses(peerings: list[Peering]) -> list[tuple[str, tuple[str, ...]]]:

@@ -8,6 +8,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
+from txconsul.connect.leaf_signing_requests import is_reserved_name
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries, gateways
@@ -25,6 +26,7 @@ from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.jwt_requirements import provider_names
 from txconsul.xds.builders.secrets import KEPT_BY_ENVOY, LEAF
+from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 
 Entry = TypeVar("Entry", bound=ConfigEntry)
@@ -43,6 +45,13 @@ def leaf_certificate(
         secret=secret,
     )
     return or_envoys_own(queries, issued, secret)
+
+
+def without_reserved_hosts(queries: Queries, proxy: Proxy, hosts: Sequence[str]) -> tuple[Proxy, tuple[str, ...]]:
+    """Return a gateway with a note of the hosts for which the CA would refuse its certificate, and the other hosts."""
+    cluster = queries.datacenter, queries.sources.domain, proxy.roots.trust_domain
+    reserved = frozenset(host for host in hosts if is_reserved_name(host, *cluster))
+    return replace(proxy, reserved_hosts=reserved), tuple(host for host in hosts if host not in reserved)
 
 
 def or_envoys_own(queries: Queries, issued: IssuedCert | None, secret: str) -> IssuedCert | None:
@@ -80,8 +89,12 @@ def config_entry(
 
 
 def jwt_providers(queries: Queries, intentions: Sequence[Intention] | None) -> JWTProviders:
-    """The providers that intentions name. An unknown one accepts no token, and holds back nothing else."""
-    return {name: config_entry(queries, JWTProviderConfigEntry, name) for name in provider_names(intentions or ())}
+    """
+    Return the providers that intentions name. An unknown one accepts no token, and its header with claims cannot be
+    removed from requests. So a reconnected Envoy waits for it as for a list of services.
+    """
+    names = provider_names(intentions or ())
+    return {name: config_entry(queries, JWTProviderConfigEntry, name, is_list=True) for name in names}
 
 
 def gateway_services(queries: Queries, gateway: str) -> Sequence[GatewayService]:

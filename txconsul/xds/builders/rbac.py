@@ -18,6 +18,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from txconsul.connect.envoy_regex import PROGRAM_SIZE_MAX
 from txconsul.connect.envoy_validation import permissions_problem
 from txconsul.connect.spiffe import escape_name
 from txconsul.records.config_entry.intentions import IntentionHTTPHeaderPermission, IntentionPermission
@@ -25,7 +26,8 @@ from txconsul.records.mesh.intentions import Intention
 from txconsul.xds.builders.forwarded_callers import forwarded_caller, unknown_callers
 from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, path_matcher
 from txconsul.xds.builders.jwt_requirements import PERMISSION, PRINCIPAL, claims_problem, providers_of, token_condition
-from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.envoy_protobuf import Message, prebuilt
+from txconsul.xds.errors import BadSetting
 
 _EVERYBODY = "*"
 #: Returns the principal of a peer's service behind a mesh gateway; of any service for None.
@@ -120,6 +122,8 @@ def _principal(name: str, others: Sequence[str], trust: str, forwarded: _Forward
 
 def _service_principal(name: str, trust: str, forwarded: _Forwarded | None) -> dict[str, object]:
     service = "[^/]+" if name == _EVERYBODY else re.escape(escape_name(name))
+    if len(service) > PROGRAM_SIZE_MAX:  # Envoy would reject the listener, which other services may share
+        raise BadSetting("the name of an intention's source is too long")
     regex = f"^spiffe://{re.escape(trust)}/ns/default/dc/[^/]+/svc/{service}$"
     certificate: Message = {"authenticated": {"principal_name": {"safe_regex": {"regex": regex}}}}
     if forwarded is None:
@@ -141,7 +145,8 @@ def _request_matchers(
             )
         elif permission.action == exception_action:
             matchers.append(_all_of([matching, *exceptions]))
-        exceptions.append({"not_rule": matching})
+            continue  # later matchers have the same effect, so they need not exclude these requests
+        exceptions.append(prebuilt("Permission", {"not_rule": matching}))
     return matchers
 
 

@@ -65,6 +65,9 @@ class ExtensionTests(SynchronousTestCase):
                 ({}, "exactly one of GrpcService or HttpService must be set"),
                 ({"Config": {"GrpcService": {}}}, "GrpcService.Target must be set"),
                 ({"Config": {"GrpcService": {"Target": {"URI": "web:80"}}}}, 'invalid host for Target.URI "web:80"'),
+                ({"Config": {"GrpcService": {"Target": {"URI": ":65535"}}}}, ""),
+                ({"Config": {"GrpcService": {"Target": {"URI": ":65536"}}}}, "expected host:port"),
+                ({"Config": {"GrpcService": {"Target": {"URI": ":²"}}}}, "expected host:port"),
                 ({"Config": {"GrpcService": {"Target": {"URI": "localhost"}}}}, "expected host:port"),
                 (
                     {"Config": {"StatusOnError": 999, "GrpcService": {"Target": {"URI": ":1"}}}},

@@ -11,10 +11,9 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import asdict
 
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import config_entry, leaf_certificate
+from txconsul.agent.mesh.service_queries import config_entry, leaf_certificate, without_reserved_hosts
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.connect.api_gateways import Route, listeners_by_port
-from txconsul.connect.leaf_signing_requests import is_reserved_name
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.api_gateway import (
     APIGatewayConfigEntry,
@@ -72,9 +71,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
         if resolved := resolve_upstream(queries, upstream, proxy.roots.trust_domain):
             upstreams[service] = resolved
     certificates = yield from _certificates(queries, entry.listeners or ())
-    # With one route's reserved host, the authority would refuse the certificate of all routes.
-    cluster = queries.datacenter, queries.sources.domain, proxy.roots.trust_domain
-    dns_names = tuple(host for host in gateway_leaf_names(ports) if not is_reserved_name(host, *cluster))
+    proxy, dns_names = without_reserved_hosts(queries, proxy, gateway_leaf_names(ports))
     # While the authority does not sign new names, the other certificate keeps the ports and their connections open.
     other = None if leaf is KEPT_BY_ENVOY else leaf
     gateway_leaf = (leaf_certificate(queries, name, dns_names, secret=GATEWAY_LEAF) or other) if dns_names else None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import asdict, replace
 
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import config_entry, gateway_services, leaf_certificate
+from txconsul.agent.mesh.service_queries import config_entry, gateway_services, leaf_certificate, without_reserved_hosts
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.ingress_gateway import (
@@ -31,6 +31,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
     for listener in entry.listeners or ():
         ports.append((yield from _port(queries, proxy, entry, listener)))
     dns_names = leaf_names(entry, queries.datacenter, (queries.sources.domain, queries.sources.alt_domain))
+    proxy, dns_names = without_reserved_hosts(queries, proxy, dns_names)
     # While the authority does not sign new names, the other certificate keeps the ports and their connections open.
     other = None if leaf is KEPT_BY_ENVOY else leaf
     ingress_leaf = (leaf_certificate(queries, name, dns_names, secret=INGRESS_LEAF) or other) if dns_names else None

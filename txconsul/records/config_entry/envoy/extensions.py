@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from txconsul.errors import several
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
+from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.envoy.arguments import (
@@ -89,7 +90,7 @@ def _target_problems(target: Target) -> Iterable[str]:
         yield "exactly one of Target.Service or Target.URI must be set"
     if target.uri:
         host, colon, port = target.uri.rpartition("://")[2].rpartition(":")
-        if not colon or not port.isdigit():
+        if not colon or not port.isdecimal() or int(port) > PORT_MAX:
             yield f"invalid format for Target.URI {quote(target.uri)}: expected host:port"
         elif host not in ("", "localhost", "127.0.0.1", "::1"):
             yield f'invalid host for Target.URI {quote(target.uri)}: expected "localhost", "127.0.0.1", or "::1"'
