@@ -283,3 +283,37 @@ class TypeTests(DecoderTestCase):
             "print(ConfigDecoder('a/', dict[str, int]).decode({'b': b'1'}), 'pydantic' in sys.modules)"
         )
         self.assertEqual(subprocess.check_output([sys.executable, "-c", code], text=True), "{'b': 1} False\n")
+
+
+class Boxed(msgspec.Struct, Generic[T]):
+    value: T
+
+
+class InnerClassTests(SynchronousTestCase):
+    """Classes within the type of a configuration."""
+
+    def test_genericStruct(self) -> None:
+        outer = msgspec.defstruct("Outer", [("size", Boxed[int])])
+        self.assertEqual(decode(outer, {"size/value": "3"}).size, Boxed(3))
+
+    def test_ownSchema(self) -> None:
+        """A dataclass that pydantic makes from a text has no keys below it."""
+
+        @dataclass
+        class Size:
+            number: int
+
+            @classmethod
+            def __get_pydantic_core_schema__(cls, *_: object) -> Any:
+                return pydantic.TypeAdapter(Annotated[int, pydantic.AfterValidator(lambda n: cls(n))]).core_schema
+
+        self.assertEqual(decode(pydantic.create_model("Outer", size=(Size, ...)), {"size": "3"}).size, Size(3))
+
+    def test_manyPaths(self) -> None:
+        """Of very many possible keys, only the outer ones are listed."""
+        kind: Any = int
+        for _ in range(12):
+            kind = msgspec.defstruct("Rule", [("left", kind), ("right", kind)])
+        names = ConfigDecoder("web/", kind).field_names
+        self.assertIn("right/right/right", names)
+        self.assertLess(len(names), 2000)

@@ -117,7 +117,7 @@ def fields_of(record: Any) -> list[RecordField]:
         return _pydantic_fields(record)
     if is_subclass(record, msgspec.Struct):
         fields = [RecordField((field.encode_name,), field.type) for field in msgspec.structs.fields(record)]
-        tag = record.__struct_config__.tag_field
+        tag = (get_origin(record) or record).__struct_config__.tag_field
         return [*fields, RecordField((tag,), Any)] if tag else fields
     arguments, record = get_args(record), get_origin(record) or record
     variables = dict(zip(getattr(record, "__parameters__", ()), arguments, strict=False))

@@ -26,6 +26,8 @@ from txconsul.language.spelling import nearest
 
 #: So many unknown keys are named after one change; the others are counted.
 WARNINGS_MAX = 20
+#: No deeper keys are listed after so many. A few classes that contain each other have millions.
+_FIELD_NAMES_MAX = 1000
 #: pydantic's errors whose message quotes the input or comes from the program.
 _QUOTING_ERRORS = ("value_error", "assertion_error", "union_tag_invalid")
 
@@ -62,7 +64,7 @@ class ConfigDecoder:
             except TypeError as error:
                 raise TypeError(f"kind is not supported: {error}") from None
         records = filter(types.is_record, members)
-        self.field_names = list(dict.fromkeys(name for record in records for name in _field_names(record, ())))
+        self.field_names = list(dict.fromkeys(name for record in records for name in _field_names(record)))
 
     def decode(self, data: bytes | Mapping[str, bytes] | None) -> object:
         """
@@ -109,17 +111,19 @@ class ConfigDecoder:
             _log.warning("configuration %r: %d more keys match no field", self._name, len(new) - WARNINGS_MAX)
 
 
-def _field_names(record: object, outer: tuple[object, ...]) -> Iterator[str]:
-    """Yield the keys of a record and its inner ones, and the folders of mappings. No type is followed into itself."""
-    outer = (*outer, get_origin(record) or record)
-    for item in types.fields_of(record):
-        yield item.names[0]
-        with suppress(NameError):  # an incomplete inner class is an error only when it has keys
-            for member in types.data_types(item.kind):
+def _field_names(record: object) -> list[str]:
+    """List the keys of a record and its inner ones, and the folders of mappings. No type is followed into itself."""
+    found = [(item.names[0], item.kind, [get_origin(record) or record]) for item in types.fields_of(record)]
+    for name, kind, outer in found:  # it grows, level by level
+        if len(found) >= _FIELD_NAMES_MAX:
+            break
+        with suppress(Exception):  # an inner class whose fields cannot be read is an error only when it has keys
+            for member in types.data_types(kind):
                 if types.is_mapping(member):
-                    yield f"{item.names[0]}/"
-                elif types.is_record(member) and (get_origin(member) or member) not in outer:
-                    yield from (f"{item.names[0]}/{name}" for name in _field_names(member, outer))
+                    found.append((f"{name}/", str, outer))
+                elif types.is_record(member) and (origin := get_origin(member) or member) not in outer:
+                    found += [(f"{name}/{one.names[0]}", one.kind, [*outer, origin]) for one in types.fields_of(member)]
+    return [name for name, _, _ in found]
 
 
 class _Invalid(Exception):
