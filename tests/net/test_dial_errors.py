@@ -28,3 +28,10 @@ class DialErrorTests(SynchronousTestCase):
             (ValueError("x"), None),
         ):
             self.assertEqual(dial_error(Failure(error), "tcp h:1", "h"), why)
+
+
+class PortTests(SynchronousTestCase):
+    def test_outOfRange(self) -> None:
+        """A port that sockets refuse is a failed attempt, so that callers try the next instance."""
+        reason = Failure(OverflowError("connect_ex(): port must be 0-65535."))
+        self.assertEqual(dial_error(reason, "tcp 10.0.0.1:80800"), "dial tcp 10.0.0.1:80800: invalid port")

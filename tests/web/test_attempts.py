@@ -58,8 +58,9 @@ class AttemptTests(SynchronousTestCase):
 
     def test_invalidAddress(self) -> None:
         """An address that cannot be in a URL counts as a failed connection."""
-        with self.assertRaises(httpx.ConnectError):
-            _for_instance(httpx.Request("POST", WEB), self.attempts("POST"), ("10.0.0.1:80", 80))
+        for address in ("10.0.0.1:80", 80), ("a..b", 80), ("10.0.0.1", 65536), ("10.0.0.1", -1):
+            with self.assertRaises(httpx.ConnectError):
+                _for_instance(httpx.Request("POST", WEB), self.attempts("POST"), address)
 
     def test_sent(self) -> None:
         """A request that was sent is repeated only without an effect, and with a body in memory."""

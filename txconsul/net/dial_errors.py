@@ -59,6 +59,8 @@ def dial_error(reason: Failure, target: str, host: str = "") -> str | None:
         why = TIMED_OUT
     elif reason.check(DNSLookupError):
         why = lookup_error(reason.value, host)
+    elif reason.check(OverflowError):  # the catalog accepts any number
+        why = "invalid port"
     elif reason.check(ConnectError, OSError):
         number = getattr(reason.value, "osError", None) or getattr(reason.value, "errno", None)
         why = f"connect: {system_error(OSError(number, ''))}" if isinstance(number, int) else reason.getErrorMessage()

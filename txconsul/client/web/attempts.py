@@ -11,6 +11,7 @@ from txconsul.client import Client, Instance
 from txconsul.client.web.instance_lists import Address, InstanceList, InstanceLists, InstanceQuery
 from txconsul.dns.query_names import ParsedName, parse
 from txconsul.errors import Unavailable
+from txconsul.language.host_port import PORT_MAX
 
 if TYPE_CHECKING:
     from txconsul.client.mesh.ssl_contexts import MeshDestination
@@ -48,6 +49,13 @@ def service_of(request: RequestOutline, domain: str) -> ParsedName | None:
         return None
     name = parse(tuple(host.removesuffix(suffix).encode().split(b".")), for_srv=False)
     return name if name is not None and name.kind == "service" and name.name and not name.peer else None
+
+
+def check_address(address: Address) -> None:
+    """Refuse an address that the catalog accepts, but a socket does not. @raise ValueError: it is one."""
+    address[0].encode("idna")
+    if not 0 < address[1] <= PORT_MAX:
+        raise ValueError(f"invalid port {address[1]}")
 
 
 class ServiceFinder:

@@ -14,7 +14,7 @@ except ModuleNotFoundError as error:
     raise ModuleNotFoundError("the transports need httpx: pip install httpx", name="httpx") from error
 
 from txconsul.client import Client
-from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder
+from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder, check_address
 from txconsul.client.web.instance_lists import Address
 from txconsul.client.web.pools import VerifiedPools
 from txconsul.errors import TxconsulError, Unavailable
@@ -110,6 +110,8 @@ def _next_address(attempts: Attempts, error: httpx.TransportError) -> Address:
 def _for_instance(request: httpx.Request, attempts: Attempts, address: Address) -> tuple[httpx.Request, PoolName]:
     """Return the request for an instance, and the name of its pool."""
     name = attempts.tls_name and (request.extensions.get("sni_hostname") or attempts.tls_name)
+    with _raising(httpx.ConnectError, request, instead_of=ValueError):
+        check_address(address)
     with _raising(httpx.ConnectError, request, instead_of=httpx.InvalidURL):
         url = request.url.copy_with(scheme=attempts.scheme, host=address[0], port=address[1])
     attempt = httpx.Request(

@@ -19,7 +19,7 @@ from urllib3.exceptions import ConnectTimeoutError, MaxRetryError, ProtocolError
 from urllib3.util.ssl_match_hostname import CertificateError
 
 from txconsul.client import Client
-from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder
+from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder, check_address
 from txconsul.client.web.instance_lists import Address
 from txconsul.client.web.pools import VerifiedPools
 from txconsul.errors import TxconsulError
@@ -147,6 +147,7 @@ def _for_instance(request: requests.PreparedRequest, attempts: Attempts, address
     attempt = request.copy()
     attempt.url = f"{attempts.scheme}://{join_address(*address)}{request.path_url}"
     try:
+        check_address(address)
         urlsplit(attempt.url).port  # noqa: B018
     except ValueError as error:
         raise requests.ConnectionError(ConnectTimeoutError(f"the instance's address is invalid: {error}")) from None
