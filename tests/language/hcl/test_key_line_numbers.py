@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.language.hcl.key_line_numbers import KEYS_MAX, KeyLines
+from txconsul.language.hcl.key_line_numbers import _JSON, KEYS_MAX, KeyLines
 
 HCL = """
 node_name = "a"
@@ -66,6 +66,11 @@ class LineTests(SynchronousTestCase):
             "http": 0,
         }.items():
             self.assertEqual(KeyLines(JSON).line(key), line, key)
+
+    def test_unclosedString(self) -> None:
+        """The search for a string's end does not start again at each escaped quote in it."""
+        text = '"' + '\\"' * 5
+        self.assertEqual(_JSON.findall(text), [text])
 
     def test_many(self) -> None:
         """Only a limited number of keys is searched for."""

@@ -112,6 +112,11 @@ class ValueTests(SynchronousTestCase):
 class RefusalTests(SynchronousTestCase):
     """Error messages and positions."""
 
+    def test_longPath(self) -> None:
+        """The path of a value has only the start of a long key."""
+        error = self.assertRaises(HCLError, parse, "a" * 5000 + " { b = 1, b = true }")
+        self.assertLess(len(str(error)), 1000)
+
     def test_places(self) -> None:
         """Errors have line and column."""
         for text, words in (

@@ -91,6 +91,12 @@ class MatchTests(SynchronousTestCase):
         self.check("(?i)^[[:lower:]]$", ["A"], ["1"])
         self.check("(?i)^\u03a3$", ["\u03c3", "\u03c2"], ["s"])
 
+    def test_thirdCases(self) -> None:
+        """Each form of a letter matches the others, also one that no conversion returns."""
+        for forms in "\u03a3\u03c3\u03c2", "\u0398\u03b8\u03d1\u03f4", "\u00df\u1e9e", "Kk\u212a":
+            for letter in forms:
+                self.check(f"(?i){letter}", [*forms], ["s"])
+
     def test_dotlessI(self) -> None:
         """The dotless i is no other case of I."""
         self.check("(?i)^ADMIN$", ["admin"], ["adm\u0131n"])

@@ -68,8 +68,8 @@ def _hcl_line(items: list[Item], steps: list[tuple[str, int]]) -> int:
     return line
 
 
-#: A string, a bracket, a sign, or another value.
-_JSON = re.compile(r'"(?:[^"\\]|\\.)*"|[\[\]{},:]|[^\s\[\]{},:"]+')
+#: A string, a bracket, a sign, or another value. An unclosed string after the JSON is one token, and so is read once.
+_JSON = re.compile(r'"(?:[^"\\]|\\.)*+"?|[\[\]{},:]|[^\s\[\]{},:"]+')
 
 
 def _json_line(text: str, steps: list[tuple[str, int]]) -> int:

@@ -25,6 +25,8 @@ from txconsul.language.nesting import DEPTH_MAX, TOO_DEEP, is_deep
 
 #: As in Consul, each spelling of a key gets the labelled blocks of all spellings. With nesting, the copies multiply.
 _COPIES_MAX = 8
+#: Of the path in an error. It is copied for each value below it.
+_PATH_CHARACTERS_MAX = 512
 
 
 def parse(
@@ -100,7 +102,7 @@ def _as_dict(into: dict[str, object], items: list[Item], where: str) -> dict[str
         key = item.keys[0]
         if key in done:
             continue
-        name = f"{where}.{key}"
+        name = f"{where}.{key}"[:_PATH_CHARACTERS_MAX]
         if len(item.keys) == 1:
             into[key] = _merge(into.get(key), item.value, name)
             continue

@@ -132,7 +132,11 @@ class CaptureGroup(msgspec.Struct, frozen=True):
 Node = Chars | Anchor | Concat | Alternate | Repeat | CaptureGroup
 
 #: Letters that differ only in case from another one, but that neither C{str.upper} nor C{str.lower} returns.
-_MORE_CASES = {"k": "\u212a", "s": "\u017f", "\u00e5": "\u212b", "\u03c9": "\u2126", "\u03bc": "\u00b5"}
+_RARE_CASES = (
+    "\u00b5\u017f\u0345\u03c2\u03d0\u03d1\u03d5\u03d6\u03f0\u03f1\u03f4\u03f5\u1c80\u1c81\u1c82\u1c83\u1c84\u1c85"
+    "\u1c86\u1c87\u1c88\u1e9b\u1e9e\u1fbe\u2126\u212a\u212b"
+)
+_MORE_CASES = {low: [one for one in _RARE_CASES if one.casefold() == low] for low in map(str.casefold, _RARE_CASES)}
 _DIGIT = (("0", "9"),)
 _UPPER, _LOWER = (("A", "Z"),), (("a", "z"),)
 _WORD = (*_DIGIT, *_UPPER, ("_", "_"), *_LOWER)
@@ -186,7 +190,7 @@ def parse(pattern: str, categories: Collection[str] = _CATEGORIES) -> Node:
 def _cases(letter: str) -> Collection[str]:
     """Return the letter in upper, lower and title case."""
     low = letter.casefold()
-    cases = {letter, letter.lower(), letter.upper(), letter.title(), low, low.upper(), _MORE_CASES.get(low, letter)}
+    cases = {letter, letter.lower(), letter.upper(), letter.title(), low, low.upper(), *_MORE_CASES.get(low, ())}
     return {variant for variant in cases if len(variant) == 1 and variant.casefold() == low}  # not I for a dotless i
 
 
