@@ -219,6 +219,17 @@ class RegistrationTests(ClientTestCase):
             self.assertEqual(check["Output"], "no database")
             self.result(self.client.services.deregister("web-80"))
 
+    def test_startWithoutAgent(self) -> None:
+        """A program that cannot reach its agent at first does not renew the definition of a killed predecessor."""
+        self.result(self.client.services.register("web", 79, check={"TTL": "30s"}))
+        self.result(self.client.close())
+        self.cluster.part(["program"], ["server1"])
+        with self.assertLogs(LOG, "WARNING"):
+            self.result(self.client.services.registered("web", 80, id="web").open())
+            self.cluster.mend()
+            self.cluster.advance(30)
+        self.assertEqual([instance.port for instance in self.result(self.client.services.healthy("web"))], [80])
+
     def test_httpCheck(self) -> None:
         """With an HTTP check, the instance is healthy only if it responds."""
         (address,) = self.cluster.wire.addresses_of("program")

@@ -62,8 +62,8 @@ class Registration(Block[Mode]):
         self._interval = ttl / 3
         self._workers: WorkerLock | None = None
         self._failure = ""
-        #: The token with which the instance was registered last.
-        self._token = connection.first_agent.settings.token
+        #: The token with which the instance was registered last; None before that.
+        self._token: str | None = None
         self._renewing: Task[None] | None = None
         self._registering: Task[object] | None = None
         self._deregistering: Task[bool] | None = None
@@ -122,6 +122,7 @@ class Registration(Block[Mode]):
     async def _open(self) -> None:
         runtime = self._connection.runtime
         self._renewing = self._registering = None  # after a fork, they are the parent's
+        self._token = None  # a renewal alone would make a predecessor's definition healthy
         self._sending = Limit(runtime, 1)
         if self._deregistering is not None and self._deregistering.runtime is runtime:
             await self._deregistering  # or it could remove what is registered now
