@@ -338,6 +338,16 @@ class OlderAgentTests(ClosingMixin, DataPlaneTestCase):
 
     settings = WITHOUT_STREAMS
 
+    def test_failedReview(self):
+        """A review that the agent has not answered is repeated."""
+        callers = self.open_connections()
+        self.ask("DELETE", "config/service-intentions/db")
+        self.cluster.advance(0.6)
+        self.cluster.part(["programs"], ["client1", "server1"])
+        self.assertEqual(self.lost_after(callers, 12), [False, False])
+        self.cluster.mend()
+        self.assertEqual(self.lost_after(callers, 15), [False, True])
+
     def test_asksForEachConnection(self):
         self.serve()
         paths = self.record_requests()

@@ -13,6 +13,7 @@ from txconsul.client.web import guarded_app
 from txconsul.client.web.guarded_app import CONNECTION_KEY, GuardedApp
 from txconsul.client.web.mesh_listener import ConnectedService
 from txconsul.connect.spiffe import ServiceID
+from txconsul.errors import Unavailable
 
 
 class GuardedAppTests(SynchronousTestCase):
@@ -50,6 +51,36 @@ class GuardedAppTests(SynchronousTestCase):
             await self.request("websocket")
             self.assertIn(self.connection, self.guarded._sockets)
             self.set_default(allow=False)
+            await eventually_in_asyncio(lambda: self.connection.abort.called)
+
+        asyncio.run(run())
+
+    def test_reviewDuringUpdate(self):
+        """A review is repeated if the client's thread had stored new intentions, but not yet announced them."""
+        subscriber = self.inbound.subscriber
+        subscriber.state.return_value = "old"
+
+        async def change_of(state):
+            self.set_default(allow=False)
+            if state == "new":
+                await asyncio.Event().wait()
+
+        async def run():
+            await self.request("websocket")
+            await asyncio.sleep(0)
+            subscriber.state.return_value, subscriber.change_of = "new", change_of
+            await eventually_in_asyncio(lambda: self.connection.abort.called)
+
+        asyncio.run(run())
+
+    def test_failedReview(self):
+        """A review that the agent has not answered is repeated without a further change."""
+        self.set_default(allow=None)
+        self.inbound.denial = AsyncMock(side_effect=["", Unavailable("no response"), "denied"])
+        self.inbound.subscriber.change_of = lambda state: asyncio.Event().wait()
+
+        async def run():
+            await self.request("websocket")
             await eventually_in_asyncio(lambda: self.connection.abort.called)
 
         asyncio.run(run())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 from twisted.application.service import Service
@@ -156,7 +155,7 @@ class CallerAdmission(Service):
         serials = {admitted.caller: admitted.serial for admitted in self._admitted.values()}
         for transport, admitted in self._admitted.items():
             transports.setdefault(admitted.caller, []).append(transport)
-        with suppress(Unavailable):
+        try:
             _, rules = self.inbound.present()
             for caller in () if self.inbound.has_outdated_intentions() else transports:
                 if denial := await self.inbound.denial(rules, caller, serials[caller]):
@@ -164,3 +163,5 @@ class CallerAdmission(Service):
                     for transport in transports[caller]:
                         if self._admitted.pop(transport, None) is not None:
                             transport.abortConnection()
+        except Unavailable:  # an agent without streams may fail to respond, and no change follows that
+            self._schedule_review()

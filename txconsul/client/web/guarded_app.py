@@ -127,9 +127,9 @@ class GuardedApp:
         """Close the WebSockets that changed intentions would deny. Missing or outdated ones prove nothing."""
         subscriber = self._inbound.subscriber
         while True:
+            state = subscriber.state()  # before the pause, since present() has a new value a little later than this
             await asyncio.sleep(REVIEW_SECONDS)
-            state = subscriber.state()
-            with suppress(Unavailable):
+            with suppress(Unavailable):  # then the review is repeated
                 credentials, rules = self._inbound.present()
                 for connection, (peer, request) in (
                     [] if self._inbound.has_outdated_intentions() else [*self._sockets.items()]
@@ -137,7 +137,7 @@ class GuardedApp:
                     if denial := await self._denial(peer, request, credentials, rules):
                         self._listener.warn(f"Closing a WebSocket of {peer.id}: {denial}")
                         connection.abort()
-            await subscriber.change_of(state)
+                await subscriber.change_of(state)
 
 
 def _scheme_of(request: JudgedRequest, protocol: str) -> str:
