@@ -20,7 +20,7 @@ from txconsul.backoff import Backoff
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.reads import node_checks, node_services
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, Unavailable, drop_frames
 from txconsul.following import ServersBack, follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -203,9 +203,21 @@ class NodeAlias:
         return max(self._indexes)
 
     def _query(self, method: Method[NodeSpecificRequest, ReadResponse[T]], index: int = 0) -> Deferred[ReadResponse[T]]:
-        options = QueryOptions(min_query_index=index, max_query_time=WAIT)
-        request = NodeSpecificRequest(datacenter=self._datacenter, node=self._node, options=options)
-        return call_method(self._door.call, method, request, self._context)
+        """Ask the leader, or else any server. A missing leader says nothing about the other node's health."""
+
+        def send(options: QueryOptions) -> Deferred[ReadResponse[T]]:
+            request = NodeSpecificRequest(datacenter=self._datacenter, node=self._node, options=options)
+            return call_method(self._door.call, method, request, self._context)
+
+        def ask_any_server(reason: Failure) -> Deferred[ReadResponse[T]] | Failure:
+            if not self._running or not reason.check(Unavailable):
+                return reason
+            drop_frames(reason)
+            return send(QueryOptions(allow_stale=True))
+
+        response = send(QueryOptions(min_query_index=index, max_query_time=WAIT))
+        response.addErrback(ask_any_server)
+        return response
 
     def _missing_output(self, services: ReadResponse) -> str:
         if not self._service_id:
