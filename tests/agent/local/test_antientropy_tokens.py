@@ -83,3 +83,39 @@ class UsualTokensTests(SynchronousTestCase):
             self.cluster.advance(1)
             self.assertEqual(self.ask("GET", "health/checks/web")[0]["Status"], status)
         self.assertEqual(sorted(self.services("a")), ["db", "web"])
+
+    def use_node_token(self, policy: str) -> None:
+        """Give the client of node C{a} an agent token that may read no service."""
+        self.ask("PUT", "acl/policy", {"Name": "node", "Rules": f'node "a" {{ policy = "{policy}" }}'})
+        token = self.ask("PUT", "acl/token", {"Policies": [{"Name": "node"}]})
+        self.change("token/agent", {"Token": token["SecretID"]})
+
+    def change(self, path: str, body: Any = b"") -> None:
+        """Change something at the client."""
+        self.assertEqual(self.client.ask("PUT", f"/v1/agent/{path}", body, {"X-Consul-Token": ROOT}).status, 200)
+
+    @slow
+    def test_hiddenRowsAfterOutage(self) -> None:
+        """Removals during an outage reach the catalog, although the agent's token cannot see their rows."""
+        self.start("a", {"name": "web"}, {"name": "db"})
+        self.use_node_token("write")
+        self.change("service/maintenance/db?enable=true")
+        self.cluster["server1"].kill()
+        self.change("service/deregister/web")
+        self.change("service/maintenance/db?enable=false")
+        self.cluster.advance(20)
+        self.cluster["server1"].start()
+        self.cluster.advance(90)
+        self.assertEqual((self.services("a"), self.ask("GET", "health/checks/db")), ({"db": "db"}, []))
+
+    def test_unknownRows(self) -> None:
+        """A removal is not repeated when the servers have responded that the row does not exist."""
+        self.start("a", {"name": "web"}, {"name": "db", "check": {"ttl": "1h"}})
+        self.use_node_token("read")
+        self.cluster.advance(1)
+        self.ask("PUT", "catalog/deregister", {"Node": "a", "ServiceID": "web"})
+        self.ask("PUT", "catalog/deregister", {"Node": "a", "CheckID": "service:db"})
+        self.change("service/deregister/web")
+        self.change("check/deregister/service:db")
+        self.cluster.advance(5)
+        self.assertEqual(([*self.client.agent.local.services], [*self.client.agent.local.checks]), (["db"], []))

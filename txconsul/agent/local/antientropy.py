@@ -96,6 +96,12 @@ def _about(request: RegisterRequest | DeregisterRequest) -> str:
     return describe(request).partition(": ")[2] or f"node={request.node}"
 
 
+def _is_removed_already(repair: Repair, reason: Failure) -> bool:
+    """Return whether a removal was refused because its row is missing. That happens without C{node:write}."""
+    texts = ("Unknown service ID", "Unknown check ID")
+    return isinstance(repair.request, DeregisterRequest) and any(text in error_text(reason) for text in texts)
+
+
 class AntiEntropy(Service):
     """
     Keeps the catalog up to date with the agent's services and checks.
@@ -311,7 +317,7 @@ class AntiEntropy(Service):
             failed: Failure | None = None
             results: list[tuple[HealthCheck, PermissionDenied]] = []
             for repair, (succeeded, response) in zip(batch, await responses, strict=True):
-                if succeeded:
+                if succeeded or _is_removed_already(repair, response):
                     self._mark_done(repair)
                 elif isinstance(response.value, PermissionDenied):
                     self._handle_denial(repair, response.value)
@@ -532,7 +538,8 @@ class AntiEntropy(Service):
         elif node is not None:
             self._node_retries = iter(NODE_RETRY_SECONDS)
         self._local.node_in_sync = node is not None and same_node(self._node, node)
-        await self._slices.run(compare(self._local, services, checks))
+        may_hide_rows = self._tokens is not None and node is not None and not self._name_is_taken
+        await self._slices.run(compare(self._local, services, checks, may_hide_rows))
 
     def _send(self, method: str, request: object, token: str) -> Deferred[Any]:
         return maybeDeferred(self._door.call, method, request, Context(token=token, source=ANTI_ENTROPY))

@@ -83,7 +83,9 @@ def _normalize_check(check: HealthCheck, with_output: bool) -> HealthCheck:
     )
 
 
-def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iterable[HealthCheck]) -> Steps[None]:
+def compare(
+    local: LocalState, services: Mapping[str, NodeService], checks: Iterable[HealthCheck], may_hide_rows: bool = False
+) -> Steps[None]:
     """
     Mark in C{local} what is missing or different in the catalog, and what only the catalog has.
 
@@ -93,10 +95,11 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
     does not count as a difference. After the start, a check without a result gets the catalog's status.
 
     @param services: the node's services in the catalog, by id; C{checks} likewise.
+    @param may_hide_rows: ACLs may have filtered them, so the agent's removals are sent also if their rows are missing.
     """
     for ids in in_steps([*local.services]):
         for id in ids:
-            _compare_service(local, id, services.get(id))
+            _compare_service(local, id, services.get(id), may_hide_rows)
         yield
     for batch in in_steps(services.items()):
         for id, service in batch:
@@ -111,7 +114,7 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
         yield
     for ids in in_steps([*local.checks]):
         for id in ids:
-            _compare_check(local, id, catalog_checks.get(id))
+            _compare_check(local, id, catalog_checks.get(id), may_hide_rows)
         yield
     for check_batch in in_steps(catalog_checks.items()):
         for id, check in check_batch:
@@ -132,19 +135,19 @@ def _instance_of(service: NodeService | None) -> tuple[str, str, str, int] | Non
     return None if service is None else (service.id, service.service, service.address, with_default_port(service).port)
 
 
-def _entry_to_compare(entries: LocalEntries[E], id: str, in_catalog: object) -> E | None:
+def _entry_to_compare(entries: LocalEntries[E], id: str, in_catalog: object, may_be_hidden: bool) -> E | None:
     """Return a local entry if the catalog has it too. If it is only local, or deleted, mark it as out of sync."""
     entry = entries.get(id)
     if entry is None or (in_catalog is not None and not entry.deleted):
         return entry
     entry.in_sync = False
-    if in_catalog is None and entry.deleted:
+    if in_catalog is None and entry.deleted and (entry.only_in_catalog or not may_be_hidden):
         del entries[id]
     return None
 
 
-def _compare_service(local: LocalState, id: str, in_catalog: NodeService | None) -> None:
-    entry = _entry_to_compare(local.services, id, in_catalog)
+def _compare_service(local: LocalState, id: str, in_catalog: NodeService | None, may_be_hidden: bool) -> None:
+    entry = _entry_to_compare(local.services, id, in_catalog, may_be_hidden)
     if entry is not None and in_catalog is not None:
         if (entry.service.tags or ()) == (in_catalog.tags or ()):
             local.tags_synced(entry)
@@ -152,8 +155,8 @@ def _compare_service(local: LocalState, id: str, in_catalog: NodeService | None)
         entry.in_sync, entry.withdrawn = same_service(entry.service, in_catalog), False
 
 
-def _compare_check(local: LocalState, id: str, in_catalog: HealthCheck | None) -> None:
-    entry = _entry_to_compare(local.checks, id, in_catalog)
+def _compare_check(local: LocalState, id: str, in_catalog: HealthCheck | None, may_be_hidden: bool) -> None:
+    entry = _entry_to_compare(local.checks, id, in_catalog, may_be_hidden)
     if entry is not None and in_catalog is not None:
         owner = local.services.get(entry.check.service_id)
         if owner is not None and owner.service.enable_tag_override:
