@@ -22,6 +22,7 @@ import os
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from weakref import finalize
 
 import msgspec
 from twisted.internet.defer import Deferred, fail, succeed
@@ -157,6 +158,8 @@ class SegmentLog:
         self._write_descriptor: int | None = None  # of the last segment; used only in the thread
         self._zeros_end = 0  # of the zeros written ahead in that segment; used only in the thread
         self._reading: tuple[Segment, int] | None = None
+        self._release_spare: Callable[[], object] = lambda: None
+        self._reserve_descriptor()
         self._to_delete: list[str] = []  # files to delete, the oldest first; used only in the background thread
 
     # ---- the log as the caller sees it ----
@@ -298,6 +301,7 @@ class SegmentLog:
             return
         if self._reading is not None and self._reading[0] in old:
             self._stop_reading()
+            self._reserve_descriptor()
         self._counts.head_truncations += sum([len(segment.offsets) for segment in old])
         newest = max(segment.last for segment in old)
         if newest >= self.first > 0:
@@ -468,6 +472,7 @@ class SegmentLog:
                 write_all(files, descriptor, data, 0)
                 files.sync(descriptor)
             with DiskErrors(segment.path, is_lost=True):
+                self._close_write_descriptor()  # first, since the process may have no other for the directory
                 files.rename(new, segment.path)
                 files.sync_directory(self._directory)
         except BaseException:
@@ -475,7 +480,6 @@ class SegmentLog:
             with suppress(OSError):  # recovery deletes it
                 files.unlink(new)
             raise
-        self._close_write_descriptor()
         self._write_descriptor, self._zeros_end = descriptor, 0
         with suppress(OSError):  # the segment is durable without it, and the next start writes the note
             write_newest(files, self._directory, Newest(segment.sequence, files.size(descriptor)))
@@ -516,7 +520,8 @@ class SegmentLog:
         segment = self._index.find(low)
         if self._reading is None or self._reading[0] is not segment:
             self._stop_reading()
-            self._reading = segment, self._files.open(segment.path, os.O_RDONLY)
+            with DiskErrors(segment.path, is_lost=True):
+                self._reading = segment, self._files.open(segment.path, os.O_RDONLY)
         return self._locate(low, high, bytes_max).read(self._files, self._reading[1])
 
     def _locate(self, low: int, high: int, bytes_max: int = READ_BYTES_MAX) -> StoredEntries:
@@ -525,7 +530,13 @@ class SegmentLog:
         self._counts.log_entry_bytes_read += place.size
         return place
 
+    def _reserve_descriptor(self) -> None:
+        """Hold a descriptor until the next read needs it. A read that finds none would stop the server."""
+        with suppress(OSError):
+            self._release_spare = finalize(self, os.close, os.open(os.devnull, os.O_RDONLY))
+
     def _stop_reading(self) -> None:
+        self._release_spare()
         if self._reading is not None:
             self._files.close(self._reading[1])
             self._reading = None
