@@ -76,6 +76,11 @@ class Consensus(RaftRunner):
         """Whether a user's snapshot is being restored. Nothing may be appended meanwhile, not even a barrier."""
         return self._restoring.holds_writes
 
+    @property
+    def is_restoring(self) -> bool:
+        """Whether a restore has begun, so that a proposal may be applied to another state than the present one."""
+        return self._restoring.holds_writes or self._applier.keeps_state
+
     def recent_syncs(self, seconds: float) -> list[float]:
         """How long each sync of the log took that ended in the last C{seconds}, in seconds; at most the last 16."""
         since = self._seconds() - seconds
@@ -208,12 +213,16 @@ class Consensus(RaftRunner):
         if self._driver is not None:
             self._snapshot_transfer.policy = policy
 
-    def restore(self, meta: SnapshotMeta, stream: BinaryIO) -> Deferred[None]:
+    def restore(
+        self, meta: SnapshotMeta, stream: BinaryIO, late: Callable[[], object] = lambda: None
+    ) -> Deferred[None]:
         """
         Replace the group's state with a user's snapshot. Proposals wait until that is done.
 
         @param meta: the snapshot's; new entries will have a higher index.
         @param stream: the FSM stream, which must be seekable; it is left open.
+        @param late: called if the Deferred has failed and this leader commits the snapshot all the same, as when the
+            other servers' disks have space again.
         @return: a Deferred firing when the new state is committed. It fails with L{Corrupt} or L{DiskFull} (the old
             state remains), L{NoLeader}, or L{LeadershipLost}.
         """
@@ -224,15 +233,25 @@ class Consensus(RaftRunner):
         if self.core.no_space:
             return fail(DiskFull())
 
+        index, term = 0, self.term
+
         async def take_over() -> None:
+            nonlocal index
             await self._snapshot_transfer.take_over(meta, stream)
+            index = self._snapshot_transfer.meta.index
             self._drain()
 
         started_at = self._seconds()
         self._measures.user_restores.add()
 
+        def on_late(_: None) -> None:
+            if self.is_leader and self.term == term:
+                late()
+
         def on_done(result: object) -> object:
             self._measures.restoring_for_user.add((self._seconds() - started_at) * 1000)
+            if isinstance(result, Failure) and index and self.is_leader:
+                self._reads.when_applied(index).addCallbacks(on_late, lambda _: None)  # it fails when the server stops
             return result
 
         return self._restoring.run(lambda: Deferred.fromCoroutine(take_over())).addBoth(on_done)

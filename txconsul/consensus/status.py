@@ -174,11 +174,6 @@ class ConsensusStatus:
         """Whether this follower's state is at least as new as a read index from the leader of a term."""
         return self._applier.applied >= index and self.core.has_committed(index, term)
 
-    @property
-    def is_restoring(self) -> bool:
-        """Whether this leader has a user's snapshot that is not committed yet."""
-        return self._applier.keeps_state
-
     def replaced_index(self, since: float) -> int:
         """Return the index of the snapshot that has replaced the state since a time; 0 if none has."""
         return self._applier.replaced_index if self._applier.replaced_at >= since else 0

@@ -88,7 +88,7 @@ class RaftAccess(Protocol):
 
     @property
     def is_restoring(self) -> bool:
-        """Whether this leader has a user's snapshot that is not committed yet."""
+        """Whether a restore has begun, so that a proposal may be applied to another state than the present one."""
 
     @property
     def obstacle(self) -> str:

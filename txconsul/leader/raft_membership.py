@@ -116,7 +116,13 @@ class RaftMembership(Service):
             return
         now = self._clock.seconds()
         changes = [] if settings.zone_tag else promotions(health, settings, now) or demotions(health, settings)
-        self._track(self.carry_out(lambda: changes or self.dead_server_removals()))
+        self._track(
+            self.carry_out(lambda: filter(self._is_current, changes) if changes else self.dead_server_removals())
+        )
+
+    def _is_current(self, change: ServerChange) -> bool:
+        """Return False if a server was removed or has moved since the health check. A promotion would undo that."""
+        return (change.id, change.address) in [(one.id, one.address) for one in self._consensus.configuration.servers]
 
     def _track(self, changing: Deferred[None]) -> None:
         done = self._job.track(changing)

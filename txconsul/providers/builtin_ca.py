@@ -211,6 +211,10 @@ class BuiltinCA:
         )
         return pem
 
+    def shares_key_with(self, other: object) -> bool:
+        """Return whether another provider has its key in the same row of the state."""
+        return isinstance(other, BuiltinCA) and other._id == self._id
+
     async def forget(self) -> None:
         state = CAConsulProviderState(id=self._id)
         await self._change(CARequest(op="delete-provider-state", provider_state=state))

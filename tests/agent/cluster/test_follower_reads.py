@@ -164,7 +164,7 @@ class ReadTests(ReadTestCase):
         consensus, store = leader.agent.server.consensus, self.replica.agent.server.store
         tables = store.tables
         leader.request("PUT", "/v1/snapshot", archive).addErrback(lambda _: None)
-        self.cluster.until(lambda: consensus.is_restoring, 1.0)
+        self.cluster.until(lambda: consensus._applier.keeps_state, 1.0)
         self.cluster.part([leader.name, self.replica.name], [voter.name for voter in voters])
         self.cluster.until(lambda: store.tables is not tables, 0.4)
         self.assertEqual(self.replica.ask("GET", "/v1/kv/a?raw").text, "2")

@@ -258,7 +258,7 @@ class ServerService(ReportingMultiService, Observer):
             metrics,
             dial_peer,
             agreement,
-            lambda: self.consensus.holds_writes,
+            lambda: self.consensus.is_restoring,
             lambda: self.duties.sources.of(settings.primary),
         )
         kv_events = None

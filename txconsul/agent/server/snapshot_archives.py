@@ -89,7 +89,7 @@ class SnapshotArchives:
         await rewriter(source, target, partial(self._install, meta, target))
 
     async def _install(self, meta: SnapshotMeta, state: ScratchFile, size: int) -> None:
-        await self._consensus.restore(replace(meta, size=size), await state.finish())
+        await self._consensus.restore(replace(meta, size=size), await state.finish(), late=self._restored)
         self._restored()
 
 

@@ -369,9 +369,18 @@ class CertificateAuthority(Service):
                 pem = await current_intermediate(provider)
                 if not pem or active is None or read_certificate(pem) == root_records.intermediate_of(active):
                     return  # it has nothing, or the present configuration uses its data
+            elif isinstance(provider, BuiltinCA) and await self._is_in_use(provider):
+                return
             await provider.forget()
         except TxconsulError as error:
             self._log.warn("Cannot delete the data of an unused CA provider: {error}", error=error)
+
+    async def _is_in_use(self, provider: BuiltinCA) -> bool:
+        """Return whether the stored configuration has the key of this provider too."""
+        stored = self._state.configuration()
+        if stored.provider != "consul" or self._state.active_root() is None:
+            return False
+        return provider.shares_key_with(await self._state.provider(stored))
 
     async def _forget_other_role(self, configuration: CAConfiguration) -> None:
         """Delete the key with which the built-in CA has signed before C{primary_datacenter} was changed."""
