@@ -161,6 +161,17 @@ class OwnCertificateTests(_Restarts):
         self.reboot()
         self.assert_replaced(12)
 
+    @slow
+    def test_outdatedRoots(self):
+        """The roots of the old cluster are no reason to renew the first certificate of the new one."""
+        self.start()
+        self.rebuild_server()
+        self.reboot()
+        self.cluster.until(lambda: self.certificate() not in (None, self.first))
+        second = self.certificate()
+        self.cluster.advance(40)
+        self.assertEqual(self.certificate(), second)
+
     def test_otherCluster(self):
         """Servers that verify no clients are recognized by their roots."""
         self.server.configuration["tls"]["defaults"]["verify_incoming"] = False

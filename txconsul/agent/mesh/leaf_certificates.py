@@ -451,6 +451,8 @@ class LeafCertificates(Service):
             unpack_time(moment) / SECOND - self._offset for moment in (issued.valid_after, issued.valid_before)
         )
         leaf.signer = authority_key_id(read_certificate(issued.cert_pem))
+        if self._signer not in ("", leaf.signer) and not _is_of(issued, self._roots.trust_domain):
+            leaf.life.root(leaf.signer, clock)  # the roots of another cluster are no reason to renew it early
         leaf.life.signed(leaf.signer, starts, ends, clock)
         leaf.driver.schedule_drain()
         if leaf.issued is not None:
