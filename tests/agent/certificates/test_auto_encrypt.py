@@ -148,9 +148,9 @@ class AutoEncryptTests(Files):
         self.quiet()
         client = self.start()
         first = self.shown()
-        self.cluster.advance(0.59 * 3600)
+        self.cluster.advance(0.57 * 3600)  # its validity began a minute before it was signed
         self.assertEqual(self.shown(), first)
-        self.cluster.advance(0.32 * 3600)
+        self.cluster.advance(0.34 * 3600)
         self.assertNotEqual(self.shown(), first)
         self.assertEqual(client.ask("PUT", "/v1/kv/a", "1").text, "true")
 

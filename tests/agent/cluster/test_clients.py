@@ -124,7 +124,8 @@ class LimitTests(SynchronousTestCase):
         Refused stale reads are retried on all servers for a while. Writes over the leader's limit are refused at once.
         """
         limits = {"request_limits": {"mode": "enforcing", "read_rate": 2, "write_rate": 2}}
-        cluster = MemoryCluster(servers=3, clients=1, configuration={"limits": limits}).start()
+        configuration = {"limits": limits, "disable_coordinates": True}  # their updates count as writes
+        cluster = MemoryCluster(servers=3, clients=1, configuration=configuration).start()
         (client,) = cluster.clients
         cluster.advance(20.0)
 
