@@ -173,10 +173,7 @@ class Store:
         journal = self.tables.journal
         is_followed = self.watches or self.derived or any(self.caches) or self.listings
         if is_followed or any(part.listings for part in self._peers.values()):
-            touched: set[Key] = {*self.tables.noted}
-            for table, key, before, after in journal:
-                if table.touches is not None:
-                    touched.update(table.touches(key, before, after))
+            touched = self.tables.touched_keys()
             journal.clear()
             if touched:
                 self._leftovers += self.listings.invalidate(touched)

@@ -108,6 +108,9 @@ class CatalogWriter:
         self._tables = tables
         self._sessions = sessions
         self._virtual_ips = virtual_ips
+        #: For what L{_raise_services_of} has set the index C{_raised_at}, since the last change of a service.
+        self._raised: set[Pair] = set()
+        self._raised_at = 0
         sessions.write_check = partial(self._write_check, preserve=True)
 
     def register(self, index: int, request: RegisterRequest) -> None:
@@ -243,6 +246,7 @@ class CatalogWriter:
         new = [name for name in kinds_and_names(service) if name not in listed]
         spellings = tables.upstream_names.services.version
         tables.services.put(key, service)
+        self._raised.clear()
         gone = [name for name in kinds_and_names(present) if name not in listed] if present is not None else []
         self._raise_kinds(index, new + gone, spellings)
         tables.raise_index(index, *_SERVICES, *_affected_indexes(tables, service), *_NODES, node_index(node))
@@ -320,6 +324,7 @@ class CatalogWriter:
         behind = {name for name in names if tables.gateways.names(TERMINATING, name)} if reach else ()
         spellings = tables.upstream_names.services.version
         tables.services.remove_all(keys)
+        self._raised.clear()
         tables.raise_index(index, *_CHECKS, *_SERVICES, *_NODES, node_index(node))
         for kind in dict.fromkeys([service.kind for service in gone]):
             tables.raise_index(index, *kind_indexes(kind))
@@ -353,11 +358,21 @@ class CatalogWriter:
         """An instance was deleted or changed: check whether its service is still reachable in the mesh."""
         raise_mesh_indexes(self._tables, index, self._tables.mesh_names(service))
 
-    def _raise_services_of(self, index: int, node: str) -> None:
-        """Update the index of every service of a node, because responses about them include the node and its checks."""
-        tables = self._tables
-        for key in tables.services_by_node.keys(node.lower()):
-            tables.raise_index(index, *_affected_indexes(tables, tables.services.rows[key]))
+    def _raise_services_of(self, index: int, node: str, id: str = "") -> None:
+        """
+        Update the indexes of a node's services, because responses about them include the node and the checks.
+
+        @param id: that of the only service that is affected; empty for all.
+        """
+        tables, affected = self._tables, (node.lower(), id.lower())
+        if index != self._raised_at:
+            self._raised, self._raised_at = set(), index
+        if affected in self._raised:  # one command may write thousands of checks
+            return
+        self._raised.add(affected)
+        for key in [affected] if id else tables.services_by_node.keys(affected[0]):
+            if (service := tables.services.rows.get(key)) is not None:
+                tables.raise_index(index, *_affected_indexes(tables, service))
 
     # ---- checks ----
 
@@ -391,7 +406,6 @@ class CatalogWriter:
             changed["status"] = CRITICAL
         if key[0] not in tables.nodes.rows:
             raise InvalidRequest(_MISSING_NODE)
-        service = None
         if check.service_id:
             service = tables.services.rows.get((key[0], check.service_id.lower()))
             if service is None:
@@ -401,10 +415,7 @@ class CatalogWriter:
         check = replace(check, **changed)
         modified = present is None or not _same_check(check, present)
         if modified:
-            if service is None:
-                self._raise_services_of(index, check.node)
-            else:
-                tables.raise_index(index, *_affected_indexes(tables, service))
+            self._raise_services_of(index, check.node, check.service_id)
             if present is not None and present.service_id.lower() != check.service_id.lower():
                 self._on_check_moved(index, present)
         if check.status == CRITICAL:
@@ -418,13 +429,7 @@ class CatalogWriter:
 
     def _on_check_moved(self, index: int, check: HealthCheck) -> None:
         """A check moved to another instance: update the index of its previous instance too. Consul does not."""
-        tables = self._tables
-        if not check.service_id:
-            self._raise_services_of(index, check.node)
-            return
-        service = tables.services.rows.get((check.node.lower(), check.service_id.lower()))
-        if service is not None:
-            tables.raise_index(index, *_affected_indexes(tables, service))
+        self._raise_services_of(index, check.node, check.service_id)
 
     def delete_check(self, index: int, node: str, check_id: str) -> None:
         """Delete a check, if it exists, and invalidate the sessions that depend on it."""
@@ -433,13 +438,10 @@ class CatalogWriter:
         check = tables.checks.rows.get(key)
         if check is None:
             return
+        self._raise_services_of(index, check.node, check.service_id)
         if check.service_id:
             tables.raise_index(index, service_index(check.service_name))
-            service = tables.services.rows.get((key[0], check.service_id.lower()))
-            if service is not None:
-                tables.raise_index(index, *_affected_indexes(tables, service))
         else:
-            self._raise_services_of(index, check.node)
             tables.raise_index(index, *_SERVICES)
         tables.checks.remove(key)
         tables.raise_index(index, *_CHECKS)

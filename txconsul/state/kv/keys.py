@@ -27,6 +27,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.sorted_rows import Range, after
+from txconsul.state.kv.empty_prefix_watches import common_prefix_length
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:
@@ -185,8 +186,21 @@ class KVStore:
         below, reaped = stones.ordered.range(prefix).newest(), self._tables.reaped
         if not entries and below <= reaped:
             return self.index
-        buried = max(below, *[stones.get(prefix[:length]) or 0 for length in range(len(prefix))])
+        buried = max(below, self._newest_tombstone_around(prefix))
         return max(entries.newest(), buried if buried > reaped else 0)
+
+    def _newest_tombstone_around(self, prefix: bytes) -> int:
+        """
+        Return the highest index of a tombstone whose key is a shorter part of a prefix, or 0.
+
+        It skips the lengths that no tombstone has. A lookup for each would take the square of the prefix's length.
+        """
+        stones, newest, length = self._tables.tombstones, 0, 0
+        while (key := stones.ordered.next(prefix[:length])) is not None and key < prefix:
+            if prefix.startswith(key):
+                newest = max(newest, stones.get(key) or 0)
+            length += common_prefix_length(prefix[length:], key[length:]) + 1
+        return newest
 
     # ---- writing ----
 

@@ -88,6 +88,8 @@ class Tables:
         self.old_intentions = OldIntentions(self.note)
         self.tokens_with_old_rules: list[str] = []
         self.old_addresses_index = 0
+        #: During L{touched_keys}: each C{(node, service id)} of a check whose services have given their keys.
+        self._collected: set[Pair] | None = None
 
         #: Consul's index table: name of a table, or of a part of one, in lower case -> index of its last change.
         self.indexes: Table[str, int] = Table("index", journal)
@@ -313,6 +315,15 @@ class Tables:
         """Record touched watch keys that cannot be determined any more at the end of the batch."""
         self.noted.extend([peer_key(self.peer, key) for key in keys] if self.peer else keys)
 
+    def touched_keys(self) -> set[Key]:
+        """Return the watch keys that were touched since the last batch ended."""
+        touched, self._collected = {*self.noted}, set()
+        for table, key, before, after in self.journal:
+            if table.touches is not None:
+                touched.update(table.touches(key, before, after))
+        self._collected = None
+        return touched
+
     def all(self) -> tuple[Table[Any, Any], ...]:
         """Every table."""
         return (*(value for value in vars(self).values() if isinstance(value, Table)), *self.acl.all())
@@ -397,6 +408,10 @@ class Tables:
                 if check.service_id:
                     yield ("service-checks", check.service_name.lower())
         for id in service_ids:
+            if self._collected is not None:
+                if (key[0], id) in self._collected:
+                    continue
+                self._collected.add((key[0], id))
             if not id:
                 for service in self._services_on(key[0]):
                     yield from self._health_keys(service)
