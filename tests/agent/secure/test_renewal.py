@@ -11,12 +11,14 @@ from twisted.internet.error import ConnectionRefusedError
 from tests import slow
 from tests.agent.secure.invited import DAY, InvitedTestCase
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
+from txconsul.agent.secure.given_invitation import read_invitation
 from txconsul.connect.agents_authority import new_gossip_key, with_new_root
 from txconsul.errors import DiskFull
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls.certificates import Identity, certificates
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.transport import TLSTransport
+from txconsul.storage.disk_thread import Inline
 from txconsul.testing.contracts.streams import Collector
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -156,6 +158,26 @@ class RenewalTests(InvitedTestCase):
         opened.callback(None)
         cluster.advance(1)
         self.assertTrue(self.exchange(client, 8503, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
+
+    @slow
+    def test_hangingInvitationFile(self) -> None:
+        """After a failed attempt, the renewal does not wait for the invitation's disk, and asks it only once."""
+        cluster = self.create(clients=1).start()
+        client, run, reads = cluster["client1"], Inline.run, []
+
+        def hang(worker, work, *arguments):
+            if work is not read_invitation:
+                return run(worker, work, *arguments)
+            reads.append(Deferred())
+            return reads[-1]
+
+        self.patch(Inline, "run", hang)
+        self.server.kill()
+        self.step_clocks(11)
+        cluster.advance(15)
+        self.assertEqual(len(reads), 1)
+        self.server.start()
+        cluster.until(lambda: not client.agent.secured.is_due, 120)
 
     def test_failing(self) -> None:
         """With a full disk the new certificate is used. The doctor reports that, and a refusal too."""

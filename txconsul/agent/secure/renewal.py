@@ -104,6 +104,8 @@ class CredentialsRenewal(Service):
         self._last_error, self._logged_at = "", 0.0
         self._work: Deferred[None] | None = None
         self._joining: Deferred[None] | None = None
+        self._reading: Deferred[None] | None = None
+        self._given_addresses: tuple[str, ...] = ()
         #: When the running write of the credentials began; None if there is none.
         self._storing_since: float | None = None
         pools.listen(self._on_event)
@@ -271,6 +273,8 @@ class CredentialsRenewal(Service):
                 self._store_if_changed()  # the servers may not respond for a long time
                 await self._ask_servers()
         except TxconsulError as error:
+            if self._reading is None or self._reading.called:
+                self._reading = in_background(self._read_invitation(), _log, "Reading the invitation failed")
             if self._on_error(error):
                 pause = REFUSED_SECONDS
         else:
@@ -280,6 +284,12 @@ class CredentialsRenewal(Service):
             if asks:
                 self._attempts = 0 if secured.trust.version != version else self._attempts + 1
                 self._next_attempt = self._clock.seconds() + (pause if self._attempts else 0)
+
+    async def _read_invitation(self) -> None:
+        """Read the addresses of the present invitation for the next attempts. They do not wait for its disk."""
+        with suppress(TxconsulError):  # the file is no longer needed
+            given = await self._worker.run(read_invitation, self._configuration, self._environment.environment)
+            self._given_addresses = () if given is None else given.addresses
 
     def _on_success(self) -> None:
         self._job.succeeded()
@@ -326,10 +336,7 @@ class CredentialsRenewal(Service):
         self._rng.shuffle(stored)
         addresses = [server.rpc for server, _ in sorted(alive, key=lambda entry: -entry[1])] + stored
         if self._attempts:
-            known = [*stored, *self._secured.file.invitation_addresses]
-            with suppress(TxconsulError):  # the file is no longer needed
-                given = await self._worker.run(read_invitation, self._configuration, self._environment.environment)
-                known += given.addresses if given is not None else ()
+            known = [*stored, *self._secured.file.invitation_addresses, *self._given_addresses]
             addresses += await configured_servers(self._configuration, self._network, known)
         own = str(self._configuration.rpc_advertise) if self._configuration.server else ""
         return [address for address in addresses if address != own]
