@@ -39,6 +39,33 @@ class InterruptionTests(SynchronousTestCase):
         self.cluster.advance(20)
         self.assertEqual(self.imported("connect"), 0)
 
+    def remove_instances(self):
+        """Remove all instances of the service, while a proxy and a mesh gateway stay."""
+        proxy = {"Kind": "connect-proxy", "Name": "proxy", "Port": 1, "Proxy": {"DestinationServiceName": "web"}}
+        for service in (proxy, {"Kind": "mesh-gateway", "Name": "mesh", "Port": 8443}):
+            self.one.ask("PUT", "/v1/agent/service/register", service)
+        self.cluster.until(self.virtual_address, 10)
+        for number in range(10):
+            self.one.ask("PUT", "/v1/catalog/deregister", {"Node": f"n{number}"})
+        self.cluster.until(lambda: not self.imported(), 10)
+
+    def virtual_address(self):
+        return self.two.agent.context.store.virtual_ips.of_service("web", "one")
+
+    def test_addressAfterReturn(self):
+        """The peer releases a virtual address with the last instance, and assigns one when an instance returns."""
+        self.remove_instances()
+        self.cluster.advance(3)
+        self.assertEqual(self.virtual_address(), "")
+        self.one.ask("PUT", "/v1/agent/service/register", {"Name": "web"})
+        self.cluster.until(self.virtual_address, 10)
+
+    def test_addressOfResolver(self):
+        """A service with a resolver has a virtual address at the peer also after its last instance has gone."""
+        self.one.ask("PUT", "/v1/config", {"Kind": "service-resolver", "Name": "web"})
+        self.remove_instances()
+        self.cluster.until(self.virtual_address, 10)
+
     def test_deletedDuringImport(self):
         """An instance that is being written when the peering is deleted is deleted too."""
         self.cluster.until(self.imported, 10)

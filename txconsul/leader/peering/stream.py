@@ -53,6 +53,7 @@ from txconsul.records.peering import (
     StreamStatus,
 )
 from txconsul.state.db.watches import Wait
+from txconsul.state.schema.chain_summaries import has_chain_entries
 from txconsul.state.store import Store
 
 #: Consul's values in seconds: between two heartbeats, and without any message before the stream ends.
@@ -244,6 +245,7 @@ class PeerStream:
             return None
         if self._sent.get(resource) == state and resource not in self.refusals.exports:
             return None
+        self._keep_virtual_address(resource, state)
         self._sent[resource] = state
         try:
             value = encode(state)
@@ -271,6 +273,19 @@ class PeerStream:
         )
         self.refusals.sent(resource, response.nonce)
         return encode(ReplicationMessage(response=response))
+
+    def _keep_virtual_address(self, resource: ExportedResource, state: Record) -> None:
+        """
+        Send a service's gateways again after its instances, if the peer would otherwise lack its virtual address.
+
+        The peer releases that address with the last instance, and assigns one only when it stores the gateways.
+        """
+        before, gateways = self._sent.get(resource), resources_of(resource.id)[1]
+        if resource.way_to or not (isinstance(state, ExportedInstances) and isinstance(before, ExportedInstances)):
+            return
+        is_needed = state.nodes or has_chain_entries(resource.id, self._store.config_entries.get)
+        if is_needed and bool(state.nodes) != bool(before.nodes) and self._sent.pop(gateways, None) is not None:
+            self._schedule(gateways)
 
     def _resource_changed(self, resource: ExportedResource) -> None:
         del self._waits[resource]
