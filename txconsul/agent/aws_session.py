@@ -11,6 +11,7 @@ import os
 import re
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress
+from functools import cache
 from typing import TYPE_CHECKING
 
 from txconsul.errors import error_text, mask_secrets
@@ -35,19 +36,17 @@ class AwsSession:
     @ivar library: botocore's session.
     """
 
-    def __init__(self, credentials: Iterable[str], former: AwsSession | None = None) -> None:
+    def __init__(self, credentials: Iterable[str]) -> None:
         """
         Create a session from the present settings.
 
         @param credentials: those of txconsul's own settings.
-        @param former: a session whose descriptions of AWS's APIs are used again, since loading them takes long.
         @raise ImportError: botocore is missing.
         """
         from botocore.session import Session
 
         self.library = Session()
-        if former is not None:
-            self.library.register_component("data_loader", former.library.get_component("data_loader"))
+        self.library.register_component("data_loader", _loader())
         self.library.register("before-send", self._remember_token)
         self._copies = ExitStack()
         self._sent_token = ""
@@ -89,6 +88,18 @@ class AwsSession:
         """Note the session token of a request. That of a role is in no file or setting."""
         token = request.headers.get("X-Amz-Security-Token", "")
         self._sent_token = token.decode("utf-8", "replace") if isinstance(token, bytes) else token
+
+
+@cache
+def _loader() -> object:
+    """
+    Return the loader that keeps the descriptions of AWS's APIs for all sessions.
+
+    Those of EC2 take over 20 MB. A session is a reference cycle, so its own copy would stay until a full collection.
+    """
+    from botocore.loaders import create_loader
+
+    return create_loader(os.environ.get("AWS_DATA_PATH"))
 
 
 def _content(path: str) -> bytes:

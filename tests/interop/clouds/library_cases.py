@@ -10,7 +10,7 @@ import logging
 import os
 import ssl
 from collections.abc import Callable
-from functools import cache, partial
+from functools import partial
 from http.server import HTTPServer
 from pathlib import Path
 from typing import Any
@@ -28,14 +28,6 @@ SECRET = "s3cret-s3cret"
 KEYS = {"access_key_id": "an-id", "secret_access_key": SECRET}
 
 
-@cache
-def loader(*paths: object) -> object:
-    """Return one loader of AWS's descriptions for all sessions, since loading takes longer than the tests."""
-    from botocore.loaders import create_loader
-
-    return create_loader(*paths)
-
-
 class LibraryCase(CloudCase):
     """
     A server that has an empty bucket, no instances and one pod.
@@ -47,9 +39,6 @@ class LibraryCase(CloudCase):
 
     def setUp(self) -> None:
         super().setUp()
-        import botocore.session
-
-        self.patch(botocore.session, "create_loader", loader)
         self.seen: list[str] = []
         self.refusals: list[tuple[int, str, str]] = []
         self.directory = Path(self.mktemp()).absolute()
@@ -119,6 +108,20 @@ class LibraryCase(CloudCase):
     def kubeconfig(self, content: str | bytes) -> str:
         """Return an entry of C{retry_join} for a kubeconfig with this content."""
         return f"provider=k8s kubeconfig={self.write('config', content)}"
+
+
+class RepeatedLookupTests(LibraryCase):
+    """An agent without servers asks its provider every few seconds."""
+
+    async def test_descriptions(self) -> None:
+        """A further lookup loads no second copy of the descriptions of AWS's APIs."""
+        from botocore.loaders import JSONFileLoader
+
+        self.start()
+        await self.find(self.aws(**KEYS))
+        with patch.object(JSONFileLoader, "load_file", autospec=True, side_effect=JSONFileLoader.load_file) as load:
+            await self.find(self.aws(**KEYS))
+        self.assertEqual([call.args[1] for call in load.call_args_list if call.args[1].endswith("service-2")], [])
 
 
 class AuthorityTests(LibraryCase):

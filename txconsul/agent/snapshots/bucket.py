@@ -102,7 +102,7 @@ class Bucket:
 
     def _connect(self) -> None:
         """Replace the session and the client by ones with the present credentials. After an error, both stay."""
-        session = AwsSession(self._credentials, self._session)
+        session = AwsSession(self._credentials)
         try:
             with self._errors_of(session):
                 client = self._new_client(session)
