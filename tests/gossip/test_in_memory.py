@@ -60,6 +60,18 @@ class GossipInMemoryTests(SynchronousTestCase):
         self.assertTrue(events)
         self.assertTrue(self.flushLoggedErrors(ZeroDivisionError))
 
+    def test_failingEventCallback(self) -> None:
+        """An error of C{on_event} is logged, and later events are delivered."""
+        first, second, _ = self.pools(1)
+        first.on_event = lambda event: 1 / 0
+        second.fire("one", b"")
+        self.clock.advance(3)
+        events: list[object] = []
+        first.on_event = events.append
+        second.fire("two", b"")
+        self.clock.advance(3)
+        self.assertEqual((len(self.flushLoggedErrors(ZeroDivisionError)), len(events)), (1, 1))
+
     def test_tagsAfterLeave(self) -> None:
         """A change of its tags does not bring back a node that has left."""
         first, second, _ = self.pools(1)

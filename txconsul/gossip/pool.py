@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from os import urandom
 from random import Random
 from typing import Any, TypeVar
@@ -167,7 +168,7 @@ class GossipPool(Service):
             )
         )
         self._keyring_file = None if keyring_file is None else KeyringFile(keyring_file, clock, worker)
-        self._coalescers = _coalescers(settings, clock, self._deliver)
+        self._coalescers = _coalescers(settings, clock, partial(self._carry_out, self._deliver))
         self._driver: Driver | None = None
         self._joins: dict[int, Deferred[None]] = {}
         self.join_count = 0
@@ -232,7 +233,8 @@ class GossipPool(Service):
             swim.LogLine: self._warn,
             swim.NameConflict: self._warn_conflict,
         }
-        self._driver = Driver(node, self.clock, outputs, drained=self._on_drained)
+        guarded = {kind: partial(self._carry_out, handle) for kind, handle in outputs.items()}
+        self._driver = Driver(node, self.clock, guarded, drained=self._on_drained)
         self._driver.schedule_drain()
         if self._snapshot is not None:
             node.restore_clocks(*self._snapshot.state.clocks)
@@ -490,16 +492,20 @@ class GossipPool(Service):
 
     # ---- outputs of the core ----
 
+    def _carry_out(self, handle: Callable[[Any], object], output: object) -> None:
+        """Handle one output, and log an error of a callback or transport. It would stop the driver, and all gossip."""
+        try:
+            handle(output)
+        except Exception:
+            self._problems.failure("Handling an output of gossip failed: {kind}", Failure(), kind=type(output).__name__)
+
     def _on_drained(self) -> None:
         self._protocol.record_send_time()
         self._save_clocks()
 
     def _on_probed(self, probe: swim.Probed) -> None:
         self.on_measured("memberlist.probeNode", probe.seconds * 1000)
-        try:
-            self.on_probed()
-        except Exception:  # it would stop the driver, and so all gossip
-            self._problems.failure("Handling the end of a probe failed", Failure())
+        self.on_probed()
 
     def _on_snapshot_written(self, is_whole: bool, seconds: float) -> None:
         """Lines were appended to Serf's snapshot file, or it was written anew."""
