@@ -32,7 +32,7 @@ LOOPS_WITHOUT_JOB = {
         leader.secure.redemption providers.kubernetes providers.oidc.exchange_queue
     """,
     "it is a step of a job that another module reports": """
-        agent.joining.discovery agent.monitoring.telemetry agent.pools.join_addresses agent.stored.items
+        agent.monitoring.telemetry agent.pools.join_addresses agent.stored.items
         agent.stored.lazy_writes agent.stored.responses leader.kv.replication providers.plugin_calls providers.statsd
         providers.vault.authority agent.secure.server_calls leader.autopilot_zones agent.destination_worker
         agent.joining.entry_lookups agent.pools.client_join gossip.join_turns

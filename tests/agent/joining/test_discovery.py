@@ -163,6 +163,13 @@ class HangingTests(SynchronousTestCase):
         self.assertTrue(self.programs.started[0].killed)
         self.assertEqual(self.programs.started[0].arguments, ["hosts", "now"])
 
+    def test_lateExit(self) -> None:
+        """The timeout is also reported if the killed program ends only later, as a real one does."""
+        found = self.discovery.find("exec=hosts")
+        self.patch(self.programs.started[0], "kill", lambda: None)
+        self.clock.advance(60.0)
+        self.assertIn("took longer than 60 s", self.failureResultOf(found, CannotDiscover).getErrorMessage())
+
     def test_brokenOff(self) -> None:
         """Cancelling the query kills the program, and nothing remains."""
         found = self.discovery.find("exec=hosts")

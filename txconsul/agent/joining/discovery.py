@@ -154,12 +154,11 @@ class Discovery:
         """Return the exit code when the program has ended. A program that exceeds the timeout is terminated."""
         ended: Deferred[int | None] = Deferred(lambda _: program.kill())
         program.ended.addCallback(lambda code: None if ended.called else ended.callback(code))
-        timeout = self._network.clock.callLater(SECONDS_MAX, ended.cancel)
-        code = await ended
-        if not timeout.active():
-            raise CannotDiscover(f"executable took longer than {SECONDS_MAX:.0f} s")
-        timeout.cancel()
-        return code
+        return await ended.addTimeout(SECONDS_MAX, self._network.clock, _program_timed_out)
+
+
+def _program_timed_out(result: object, seconds: float) -> None:
+    raise CannotDiscover(f"executable took longer than {seconds:.0f} s")
 
 
 def _is_address(word: str) -> bool:
