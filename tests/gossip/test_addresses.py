@@ -25,6 +25,7 @@ class ParseTests(SynchronousTestCase):
             ("[fd00::1]:7", JoinAddress("", "fd00::1", 7)),
             ("consul.example.com", JoinAddress("", "consul.example.com", 8301)),
             ("localhost:007", JoinAddress("", "localhost", 7)),
+            ("localhost:" + "0" * 5000, JoinAddress("", "localhost", 0)),
             ("one/10.0.0.1:7", JoinAddress("one", "10.0.0.1", 7)),
             ("*.dc1/192.0.2.2", JoinAddress("*.dc1", "192.0.2.2", 8301)),
             (":7", JoinAddress("", "", 7)),

@@ -61,7 +61,8 @@ def parse(text: str, default_port: int) -> JoinAddress:
             raise BadAddress(f"address {rest}: unexpected '{bracket}' in address")
     if not (digits.isascii() and digits.isdigit()):
         raise BadAddress(f'strconv.ParseUint: parsing "{digits}": invalid syntax')
-    port = int(digits) if len(digits.lstrip("0")) <= len(str(PORT_MAX)) else PORT_MAX + 1
+    significant = digits.lstrip("0") or "0"
+    port = int(significant) if len(significant) <= len(str(PORT_MAX)) else PORT_MAX + 1
     if port > PORT_MAX:
         raise BadAddress(f'strconv.ParseUint: parsing "{digits}": value out of range')
     return JoinAddress(node, host, port)

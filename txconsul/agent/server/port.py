@@ -29,7 +29,6 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import GRPCServer
 from txconsul.interfaces import INetwork
-from txconsul.language.host_port import split_address
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.timing import Timing
@@ -194,7 +193,7 @@ class OwnPort(Service):
         newest_first = [one for one in reversed(servers_in(pool)) if one.datacenter == self._configuration.datacenter]
         servers = by_id(one for one in newest_first if one.id and one.status is not MemberStatus.LEFT)
         self._addresses = {id: server.address for id, server in servers.items()}
-        self.port.server_hosts = frozenset(split_address(address)[0] for address in self._addresses.values())
+        self.port.server_hosts = frozenset(server.host for server in servers.values())
 
     def _dial(self, address: str, protocol: IProtocol, on_progress: Callable[[bool], object]) -> Deferred[None]:
         peer = Peer(address, address, self._configuration.datacenter)
