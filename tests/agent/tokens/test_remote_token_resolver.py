@@ -112,6 +112,13 @@ class RemoteTokensTests(SynchronousTestCase):
             self.servers.problem = InvalidRequest("rpc error making call: Cannot resolve root ACL")
             self.failureResultOf(self.assertRaises(TokenUnresolved, tokens.authorizer, "manage").known, InvalidRequest)
 
+    def test_longSecret(self) -> None:
+        """A secret that is too long for the servers is unknown, so C{down_policy} gives it no permissions."""
+        tokens = self.make(down_policy="allow")
+        self.assertEqual(self.known(tokens, "x" * 32768).accessor, "me")
+        self.servers.problem = InvalidRequest("rpc error making call: a token of more than 32768 bytes")
+        self.failureResultOf(self.assertRaises(TokenUnresolved, tokens.authorizer, "x" * 32769).known, ACLNotFound)
+
     def test_unknownIsNotExtended(self) -> None:
         """With C{async-cache}, a token that could not be resolved in an outage works at its first use afterwards."""
         tokens = self.make(down_policy="async-cache")

@@ -81,6 +81,8 @@ UNKNOWN_ACCESSOR = "primary-dc-down"
 #: A server passes an unchanged token on to the others this often, since they may have been restarted.
 SHARE_SECONDS = 600.0
 _UNKNOWN_BYTES = 1500
+#: Servers may refuse to decode the request for a longer secret. That must not count as an outage.
+_SECRET_LENGTH_MAX = 32 << 10
 #: Seconds after a failed request within which the next one for a stored token makes no request of a client wait.
 STILL_DOWN_SECONDS = 5.0
 #: The values of C{down_policy} that extend the cache.
@@ -290,7 +292,8 @@ class RemoteTokenResolver:
         """
         if self._use_stored(token) is not None:
             return True
-        if not self._asks_primary:
+        # A client agent also waits so long at a rate limit. Any caller can reach that, so it must not allow anything.
+        if not self._asks_primary or (self._store is None and self._settings.down_policy == "allow"):
             return False
         self._on_resolve_failed(Failure(Unavailable("the primary datacenter has not responded in time")), token)
         return True
@@ -461,6 +464,8 @@ class RemoteTokenResolver:
     async def _fetch(
         self, ask: Ask, presented: str, options: QueryOptions, uses_cache: bool
     ) -> tuple[ACLToken, tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
+        if len(presented) > _SECRET_LENGTH_MAX:
+            raise ACLNotFound()
         secret = presented or ANONYMOUS_SECRET
         request = ACLTokenGetRequest(
             datacenter=self._token_datacenter, token_id=secret, token_id_type=BY_SECRET, options=options
