@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
+
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from hypothesis import given
@@ -51,6 +53,21 @@ class KeyPairTests(SynchronousTestCase):
         self.refused(certificate(), other, "tls: private key does not match public key")
         other = shown(ed25519.Ed25519PrivateKey.generate())
         self.refused(certificate(), other, "tls: private key type does not match public key type")
+
+    def test_damagedNumbers(self) -> None:
+        """An RSA key is refused if one of its numbers does not fit the others."""
+        key = rsa.generate_private_key(65537, 2048)
+        pem, numbers = certificate(key=key), key.private_numbers()
+        check_key_pair(pem, shown(key))
+        der = key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+        for number in (numbers.public_numbers.n, numbers.d, numbers.p, numbers.dmp1, numbers.dmq1, numbers.iqmp):
+            damaged = b64encode(der.replace((number % 2**64).to_bytes(8), (number % 2**64 ^ 2).to_bytes(8))).decode()
+            text = f"-----BEGIN PRIVATE KEY-----\n{damaged}\n-----END PRIVATE KEY-----\n"
+            self.refused(pem, text, "tls: failed to parse private key")
+
+    def test_unclosedBlocks(self) -> None:
+        """Many starts of blocks are refused. A pattern that backtracks needs twenty minutes for these."""
+        self.refused("", "-----BEGIN :-----\n" * 100_000, "failed to parse private key PEM")
 
     def test_small(self) -> None:
         """Envoy accepts no RSA keys below 2048 bits."""

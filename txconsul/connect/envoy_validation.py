@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator
+from itertools import chain
 
 from txconsul.connect.api_gateway_rules import header_modifiers, router_destination, router_match
 from txconsul.connect.envoy_regex import regex_problem
@@ -20,6 +21,7 @@ from txconsul.connect.key_pair_validation import public_key_problem
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
+from txconsul.records.base import Record
 from txconsul.records.catalog.services import AccessLogsConfig
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, HTTPRouteRule, HTTPService
 from txconsul.records.config_entry.balancing import HashPolicy
@@ -32,6 +34,7 @@ from txconsul.records.config_entry.intentions import (
     IntentionHTTPPermission,
     IntentionPermission,
     ServiceIntentionsConfigEntry,
+    SourceIntention,
 )
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.rate_limits import InstanceLevelRouteRateLimits, RateLimits
@@ -47,9 +50,12 @@ from txconsul.records.config_entry.router import (
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitterConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
+from txconsul.records.field_declarations import fields_of
 from txconsul.steps import Steps
 
 UINT32_MAX = 2**32 - 1
+#: The unsigned fields of config entries that have 64 bits. All others have 32.
+_WIDE_FIELDS = frozenset({"CreateIndex", "ModifyIndex", "Hash", "MinimumRingSize", "MaximumRingSize"})
 _HEADER_BYTES_MAX = 16_384
 _PARAMETER_BYTES_MAX = 1024
 _SERVER_NAME_BYTES_MAX = 255
@@ -78,12 +84,31 @@ def validate_entry(entry: ConfigEntry) -> Steps[None]:
 
     @raise InvalidRequest: Envoy would reject a value.
     """
-    return _raise_first_in_steps(_entry_problems(entry))
+    return _raise_first_in_steps(chain(_entry_problems(entry), _type_problems(entry, "")))
 
 
 def validate_permissions(permissions: Iterable[IntentionPermission | None] | None) -> Steps[None]:
     """Validate, in steps, that Envoy would accept the L7 permissions of one intention."""
-    return _raise_first_in_steps(_permission_problems(permissions or ()))
+    listed = tuple(permissions or ())
+    return _raise_first_in_steps(chain(_permission_problems(listed), _type_problems(listed, "Permissions")))
+
+
+def _type_problems(value: object, path: str, is_narrow: bool = False) -> Iterator[str]:
+    """Yield the numbers that exceed their 32 bits, and the nulls in lists. Both crash a server that runs Consul."""
+    if isinstance(value, Record):
+        yield ""
+        for field in fields_of(type(value)):
+            if inner := getattr(value, field.attribute):
+                name = f"{path}.{field.wire}" if path else field.wire
+                yield from _type_problems(inner, name, field.unsigned and field.wire not in _WIDE_FIELDS)
+    elif isinstance(value, tuple):
+        for at, element in enumerate(value):
+            if element is None:
+                yield f"{path}[{at}] is null"
+            elif not (type(element) is str or (type(element) is SourceIntention and not element.permissions)):
+                yield from _type_problems(element, f"{path}[{at}]", is_narrow)
+    elif is_narrow and isinstance(value, int):
+        yield "" if 0 <= value <= UINT32_MAX else f"{path} is out of range"
 
 
 def _raise_first_in_steps(problems: Iterable[str]) -> Steps[None]:

@@ -24,8 +24,8 @@ from txconsul.records.config_entry.domain_names import is_domain_name
 RSA_BITS_MIN = 2048
 
 _BLOCK = re.compile(
-    r"^-----BEGIN (?P<kind>[^\n]*?)-----[ \t\r]*\n(?P<headers>(?:[^\n:]+:[^\n]*\n)*)(?P<data>[A-Za-z0-9+/=\s]*?)"
-    r"-----END (?P=kind)-----",
+    r"^-----BEGIN (?P<kind>[^\n]*?)-----[ \t\r]*\n(?P<headers>(?:(?!-----)[^\n:]+:[^\n]*\n)*)"
+    r"(?P<data>[A-Za-z0-9+/=\s]*?)-----END (?P=kind)-----",
     re.MULTILINE,
 )
 _CURVES = ("secp256r1", "secp384r1", "secp521r1")
@@ -109,12 +109,23 @@ def _read_certificate(block: _Block) -> x509.Certificate:
 
 def _read_key(block: _Block) -> rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey:
     try:
-        key = load_der_private_key(block.data, None)
+        key = load_der_private_key(block.data, None, unsafe_skip_rsa_key_validation=True)
     except UNREADABLE:
         raise BadCertificate("tls: failed to parse private key") from None
     if not isinstance(key, _KEYS):
         raise BadCertificate("tls: found unknown private key type in PKCS#8 wrapping")
+    if isinstance(key, rsa.RSAPrivateKey) and not _is_consistent(key.private_numbers()):
+        raise BadCertificate("tls: failed to parse private key")
     return key
+
+
+def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
+    """Return whether the numbers of an RSA key fit together. OpenSSL also tests the primes, which can take seconds."""
+    public = key.public_numbers
+    if min(key.p, key.q) < 3 or key.p * key.q != public.n or key.iqmp * key.q % key.p != 1:
+        return False
+    halves = (key.p - 1, key.dmp1), (key.q - 1, key.dmq1)
+    return all(key.d % order == exponent and exponent * public.e % order == 1 for order, exponent in halves)
 
 
 def _public_key_bytes(key: CertificatePublicKeyTypes) -> bytes:

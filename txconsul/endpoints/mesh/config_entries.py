@@ -116,8 +116,8 @@ def _entry_to_store(
     entry = entry.normalize()
     yield
     yield from entry.validate_in_steps()
-    _validate_certificate(entry)
     _require_write(entry, authorizer)
+    _validate_certificate(entry)  # only with the permission, since a large key takes long
     yield from validate_entry(entry)
     entry = replace(entry, hash=(yield from hash_in_steps(entry)))
     # after the last step, since the stored entry may change between steps
