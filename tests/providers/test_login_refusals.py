@@ -72,6 +72,9 @@ class JWTTests(_ProviderTestCase):
             ("no issue time", {}),
             ("expected number", {"exp": True}),
             ("expected number", {"exp": "2000"}),
+            ("expected number", {"nbf": 10**400}),
+            ("expected number", {"exp": -(10**400)}),
+            ("expected number", {"exp": float("nan")}),
             ("issued in the future", {"nbf": 1000, "iat": 2000}),
         ):
             self.assertRefused(cause, jwt_claims.check_times, claims, 1000, **leeways)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from sys import float_info
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
@@ -41,7 +42,7 @@ def _time_claim(claims: Mapping[str, object], name: str) -> float:
     value = claims.get(name)
     if value is None:
         return 0
-    if isinstance(value, bool) or not isinstance(value, int | float):
+    if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) <= float_info.max:
         raise InvalidRequest("failed to unmarshal claims: expected number value to unmarshal NumericDate")
     return value
 
