@@ -56,6 +56,28 @@ class FileTests(Case):
         super().setUp()
         self.path = Path(self.mktemp()) / "new" / "audit.json"
 
+    def use_foreign_file(self, mode: int) -> mock.Mock:
+        """Write to a file whose permissions cannot be changed, and return the replacement of C{fchmod}."""
+        self.path.parent.mkdir(parents=True)
+        self.path.touch()
+        self.path.chmod(mode)
+        refuse = mock.Mock(side_effect=PermissionError(errno.EPERM, "Operation not permitted"))
+        self.patch(os, "fchmod", refuse)
+        self.use(sink(str(self.path)))
+        return refuse
+
+    def test_unchangeableMode(self) -> None:
+        """A file whose permissions cannot be corrected is closed again, so that retries use up no descriptors."""
+        descriptor, _ = self.use_foreign_file(0o666).call_args.args
+        self.assertRaises(OSError, os.fstat, descriptor)
+
+    def test_modeIsRight(self) -> None:
+        """A file with the configured permissions is written, even if the agent may not change them."""
+        self.use_foreign_file(0o600)
+        self.sinks.write(b"event\n")
+        self.clock.advance(FLUSH_SECONDS)
+        self.assertEqual(self.path.read_bytes(), b"event\n")
+
     def test_hangingDisk(self) -> None:
         """While the disk hangs, one write waits, and only the latest events are kept."""
         disk = HeldWorker()

@@ -83,11 +83,15 @@ class LogFile:
 
     def _open(self) -> None:
         file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
-        status = os.fstat(file)
-        # C{/dev/stdout} may be a file, but it must not be renamed
-        self._is_file = stat.S_ISREG(status.st_mode) and not self.path.startswith(("/dev/", "/proc/"))
-        if self._mode is not None and self._is_file:
-            os.fchmod(file, self._mode)
+        try:
+            status = os.fstat(file)
+            # C{/dev/stdout} may be a file, but it must not be renamed
+            self._is_file = stat.S_ISREG(status.st_mode) and not self.path.startswith(("/dev/", "/proc/"))
+            if self._mode is not None and self._is_file and stat.S_IMODE(status.st_mode) != self._mode:
+                os.fchmod(file, self._mode)
+        except OSError:  # the file may be another user's, or append-only
+            os.close(file)
+            raise
         self._file = file
         self._since = self._now_ns()
         self._written = status.st_size
