@@ -302,6 +302,8 @@ class ConfiguredAddressTests(ConfigurationTestCase):
             (["-advertise=0.0.0.0"], "Advertise address cannot be 0.0.0.0, :: or [::] (advertise_addr by -advertise)"),
             (["-advertise-wan=[::]"], "Advertise WAN address cannot be 0.0.0.0, :: or [::]"),
             (["-client=unix:///x"], "client_addr cannot be a unix socket"),
+            (["-client=unix://"], "client_addr: invalid ip address: unix://"),
+            (["-hcl", 'addresses { http = "unix://" }'], "addresses.http: invalid endpoint string unix://: the path"),
             (["-client=1.2.3"], "client_addr: invalid ip address: 1.2.3"),
             (["-advertise=1.1.1.1 2.2.2.2"], "advertise_addr: multiple addresses found: 1.1.1.1 2.2.2.2"),
             (["-bind=fe80::1%eth0"], "invalid ip address: fe80::1%eth0"),

@@ -155,8 +155,8 @@ class Expander:
 
 def parse_address(word: str) -> ListenAddress | None:
     """Parse an IP address without a port, or C{unix://PATH}; None for anything else."""
-    if word.startswith("unix://"):
-        return ListenAddress(path=word.removeprefix("unix://"))
+    if word.startswith("unix://") and (path := word.removeprefix("unix://")):
+        return ListenAddress(path=path)
     host = _normalize_ip(word)
     return None if host is None else ListenAddress(host)
 

@@ -161,6 +161,8 @@ def _built_in_address(kind: str, arguments: Mapping[str, str], is_proxied: bool)
             raise ValueError("it needs either index or name")
         return ListenAddress(description=description, is_proxied=is_proxied)
     if kind == "unix":
+        if arguments["address"] == "//":
+            raise ValueError("the path is missing")
         return ListenAddress(path=arguments["address"], description=description, is_proxied=is_proxied)
     port = int(arguments["port"])
     if not 0 < port <= PORT_MAX:
