@@ -35,14 +35,16 @@ class RelayProtocol(Protocol):
 
     def join(self, other: RelayProtocol) -> None:
         """Forward the received and future bytes of each connection to the other, with flow control."""
-        for side, another in ((self, other), (other, self)):
+        pairs = (self, other), (other, self)
+        for side, another in pairs:
             side._other = another
-            if not side._lost:
-                side.transport.registerProducer(another.transport, True)
-        for side in (self, other):
             buffered, side._buffered = side._buffered, []
             for data in buffered:
                 side.dataReceived(data)
+        for side, another in pairs:  # only now: a transport that is closing stops its producer at once
+            if not side._lost:
+                side.transport.registerProducer(another.transport, True)
+        for side in (self, other):
             if side._lost:
                 side._close_other()
 
@@ -120,7 +122,7 @@ class AcceptedRelay(RelayProtocol):
         super().connectionLost(reason)
         if self._counted:
             self._traffic.connections.value -= 1
-        if self._connecting is not None:
+        if self._connecting is not None and not self._buffered:  # TLS may deliver data despite the pause
             self._connecting.cancel()
 
 
@@ -130,7 +132,7 @@ class AcceptedTLSRelay(AcceptedRelay):
     An accepted connection with TLS. The outgoing one is opened after the handshake.
 
     @param start_timeout: schedules a function for the end of the handshake timeout, and returns a cancellable object.
-    @param on_lost: called with the transport when the connection is lost.
+    @param on_lost: called with the transport when the connection is lost, and C{connect} has ended.
     """
 
     def __init__(
@@ -160,4 +162,7 @@ class AcceptedTLSRelay(AcceptedRelay):
             if error is not None:  # TCP health checks disconnect without a handshake
                 self._log.error(None, "{name}: {error}", name=self._name, error=error)
         super().connectionLost(reason)
-        self._on_lost(self.transport)
+        if self._connecting is None:
+            self._on_lost(self.transport)
+        else:
+            self._connecting.addCallback(lambda _: self._on_lost(self.transport))
