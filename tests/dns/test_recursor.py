@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from twisted.internet.defer import Deferred
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.dns.asking import Asking, question
-from txconsul.dns import exchanges, pending_queries, recursor, server
+from txconsul.dns import catalog_lookups, exchanges, pending_queries, recursor, server
 from txconsul.dns.message import AAAA, CNAME, NOERROR, SERVFAIL, A, Message, Question, ResourceRecord, decode, encode
 
 FIRST, SECOND = ("192.0.2.1", 53), ("192.0.2.2", 53)
@@ -169,6 +170,16 @@ class BoundTests(_RecursorsTestCase):
         sent = [self.asking.send(question(f"{number}.example")) for number in range(5)]
         self.assertEqual(self.answered_by("db.corp", 0.05), 1)
         self.assertEqual(self.codes(sent), [SERVFAIL, SERVFAIL, None, None, None])
+
+    def test_silentServers(self) -> None:
+        """Queries that wait for the catalog keep only their like out, and none for the recursors."""
+        self.patch(server, "FLOODING_QUERIES_MAX", 2)
+        self.patch(pending_queries, "GROUP_QUERIES_MAX", 2)
+        self.patch(catalog_lookups.DNSReader, "read", lambda *_: Deferred())
+        questions = [question("1.0.0.10.in-addr.ARPA", "PTR"), question("Consul", "SOA")] * 2
+        sent = [self.asking.send(packet, udp=False) for packet in questions]
+        self.assertEqual(self.codes(sent), [None, None, SERVFAIL, SERVFAIL])
+        self.assertEqual(self.answered_by("db.corp", 0.05), 1)
 
     def test_tcp(self) -> None:
         """A displaced query closes its connection, and does not go on to the next recursor."""

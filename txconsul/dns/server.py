@@ -34,6 +34,7 @@ from txconsul.dns.message import (
     SERVFAIL,
     Malformed,
     Message,
+    Question,
     decode_query,
     decode_question,
     encode,
@@ -120,6 +121,8 @@ class DNSServer:
         self.cache = AnswerCache(door, budget or Budget())
         self._no_cache = AnswerCache(door, Budget(0))
         self.streams = _TCPFactory(self, network.clock)
+        domains = filter(None, (*settings.zone(), (b"arpa",)))
+        self._catalog_domains = tuple(encode_question(Question(domain, 0))[:-4] for domain in domains)
         self._configure(settings)
 
     def change(self, settings: DNSSettings) -> None:
@@ -219,6 +222,8 @@ class DNSServer:
 
     def _refuses(self, question: bytes, client_address: str, entry: CachedQuestion | None) -> bool:
         """Return whether too many queries like this one wait, and report it if so."""
+        if not question[:-4].lower().endswith(self._catalog_domains):  # it never waits for a server
+            return False
         is_full = self._pending.is_full(group_of(question, client_address, entry is not None))
         if is_full:
             self._load.report(DNS, "pending_queries", client_address)
