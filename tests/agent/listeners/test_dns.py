@@ -57,6 +57,7 @@ class SettingsTests(ConfigurationTestCase):
             ("2001:db8::1", ("2001:db8::1", 53)),
             ("[2001:db8::1]", ("2001:db8::1", 53)),
             ("[2001:db8::1]:54", ("2001:db8::1", 54)),
+            ("[::ffff:192.0.2.1]:54", ("192.0.2.1", 54)),
         ):
             self.assertEqual(recursor_address(text), found)
         self.assertIn(recursor_address("localhost:53")[0], ("127.0.0.1", "::1"))

@@ -14,7 +14,7 @@ from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings, valid_ttl
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
-from txconsul.language.ip_addresses import parse_ip
+from txconsul.language.ip_addresses import parse_ip, unmapped
 from txconsul.load import Load
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.host_names import datagram_address
@@ -43,7 +43,7 @@ def recursor_address(address: str) -> tuple[str, int]:
     if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
         raise ValueError(f"invalid recursor address: {address}")
     if ip := parse_ip(host):
-        return str(ip), int(port)
+        return str(unmapped(ip)), int(port)
     try:
         return datagram_address(look_up(host)), int(port)
     except OSError as error:
