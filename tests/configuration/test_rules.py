@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from tests.agent.configuring import ConfigurationTestCase, host_info
 from tests.net.tls.issued import CA, certificate_pem
-from txconsul.configuration import ConfigurationError
+from txconsul.configuration import ConfigurationError, agent_flags, load
 from txconsul.configuration.schema import CONFIGURATION, keys
 from txconsul.configuration.sections.kv_replication import replications_of
 from txconsul.configuration.start_validation import validate_tls
@@ -48,6 +48,25 @@ class ValueTests(ConfigurationTestCase):
         """A C{raft_snapshot_interval} of 0 or less stands for the default, not for checks without a pause."""
         for text in ("0s", "-1s"):
             self.assertEqual(self.load(f'-hcl=raft_snapshot_interval = "{text}"').raft.snapshot_interval, 30)
+
+    def test_noRaftEntries(self) -> None:
+        """A C{raft_snapshot_threshold} or C{raft_trailing_logs} of 0 or less stands for the default."""
+        for number in (0, -1):
+            raft = self.load(f"-hcl=raft_snapshot_threshold = {number} raft_trailing_logs = {number}").raft
+            self.assertEqual((raft.snapshot_threshold, raft.trailing_logs), (16384, 10240))
+
+    def test_deprecatedDefaults(self) -> None:
+        """Deprecated keys also apply in a caller's defaults, such as the configuration of a test server."""
+        old = {"acl_datacenter": "dc1", "acl_default_policy": "deny"}
+        acl = load(agent_flags(["-dev"]), host=host_info(), defaults=old).acl
+        self.assertEqual((acl.enabled, acl.default_policy), (True, "deny"))
+
+    def test_overriddenGRPCVerification(self) -> None:
+        """There is a warning only if the old C{verify_incoming} turns off an earlier C{tls.grpc.verify_incoming}."""
+        old, on = "verify_incoming = true", "tls { grpc { verify_incoming = true } }"
+        for sources in ((on, old), (old, on), (old, old), (on, f"{old} {on}"), (on, on.replace("true", "false"))):
+            warnings = self.load(*[f"-hcl={source}" for source in sources]).warnings
+            self.assertEqual(any("turns off" in text for text in warnings), sources == (on, old), sources)
 
     def test_negativeTimeouts(self) -> None:
         """A negative timeout means the same as 0."""

@@ -34,8 +34,8 @@ from txconsul.language.go.quote import quote
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.catalog.services import Locality
 
-#: The default port for gRPC with TLS, on servers only.
 _JOIN_KEYS = ("retry_join", "retry_join_wan", "primary_gateways")
+#: The default port for gRPC with TLS, on servers only.
 _GRPC_TLS_PORT = 8503
 
 #: Sections that depend only on merged values.

@@ -18,6 +18,7 @@ from txconsul.configuration.decode import decode
 from txconsul.configuration.deprecated import move_deprecated
 from txconsul.configuration.flags import AgentFlags
 from txconsul.configuration.merge import fold_single, leaves, merge, split_lists
+from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.own_files import DATA_FILES, is_own_file
 from txconsul.configuration.schema import DEFAULTS, DEV, FIXED, FIXED_DEV
 from txconsul.errors import ConfigurationError, several
@@ -160,6 +161,7 @@ def _decode_defaults(caller_defaults: Mapping[str, object]) -> dict[str, object]
     if decoded.unknown:
         problem = several([f"invalid config key {key}{did_you_mean(meant)}" for key, meant in decoded.unknown.items()])
         raise ConfigurationError(problem, next(iter(decoded.unknown)))
+    move_deprecated(decoded.values)
     return decoded.values
 
 
@@ -202,6 +204,9 @@ def _add_source(sources: MergedSources, source: _Source) -> dict[str, object]:
         )
         raise ConfigurationError(f"failed to parse {source.name}: {problem}", unknown[0], source.name)
     values = decoded.values
+    grpc = "tls.grpc.verify_incoming"
+    if "verify_incoming" in values and grpc not in leaves(values) and MergedValues(sources.values, {}).flag(grpc):
+        warn(f"'verify_incoming' turns off the earlier '{grpc} = true'. Use 'tls.defaults.verify_incoming' instead")
     moved = move_deprecated(values)
     _warn_enterprise(values, sources.warnings)
     sources.warnings.extend(moved)

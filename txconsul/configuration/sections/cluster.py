@@ -24,8 +24,8 @@ from txconsul.language.ip_addresses import parse_ip
 from txconsul.storage.defaults import SEGMENT_BYTES
 
 _MIB = 1024 * 1024
-#: The default of C{raft_snapshot_interval}. As in Consul, 0 stands for it.
-_SNAPSHOT_SECONDS = 30.0
+#: The defaults for snapshots of Raft. As in Consul, 0 stands for them.
+_SNAPSHOT_SECONDS, _SNAPSHOT_THRESHOLD, _TRAILING_LOGS = 30.0, 16384, 10240
 #: How CA providers' keys are spelled once they are configuration of the CA.
 CA_KEYS = {
     "private_key": "PrivateKey",
@@ -100,7 +100,10 @@ class RaftSettings(Section, frozen=True, kw_only=True):
 
     protocol: int = setting("", "RaftProtocol", 3, neutral=3, flag="raft-protocol")
     snapshot_threshold: int = setting(
-        "Number of new log entries after which a server takes a snapshot.", "RaftSnapshotThreshold", 16384, reload=True
+        "Number of new log entries after which a server takes a snapshot.",
+        "RaftSnapshotThreshold",
+        _SNAPSHOT_THRESHOLD,
+        reload=True,
     )
     snapshot_interval: float = setting(
         "How often a server checks whether a snapshot is due.",
@@ -109,7 +112,7 @@ class RaftSettings(Section, frozen=True, kw_only=True):
         reload=True,
     )
     trailing_logs: int = setting(
-        "Number of log entries that a server keeps after a snapshot.", "RaftTrailingLogs", 10240, reload=True
+        "Number of log entries that a server keeps after a snapshot.", "RaftTrailingLogs", _TRAILING_LOGS, reload=True
     )
     prevote_disabled: bool = setting("Start elections without a pre-vote.", "RaftPreVoteDisabled", False)
     election_timeout: float = setting(
@@ -144,6 +147,8 @@ class RaftSettings(Section, frozen=True, kw_only=True):
         return {
             **{name: values.duration(f"consul.raft.{name}") * multiplier for name in timeouts},
             "snapshot_interval": max(values.duration("raft_snapshot_interval"), 0.0) or _SNAPSHOT_SECONDS,
+            "snapshot_threshold": max(values.number("raft_snapshot_threshold"), 0) or _SNAPSHOT_THRESHOLD,
+            "trailing_logs": max(values.number("raft_trailing_logs"), 0) or _TRAILING_LOGS,
             "segment_bytes": values.number("raft_logstore.wal.segment_size_mb") * _MIB,
         }
 
