@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import sys
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -39,6 +39,13 @@ class ChoiceTests(SynchronousTestCase):
         self.assertEqual(
             len(settings({"aws_storage": bucket, "backup_destinations": {"aws_storage": [bucket]}}).buckets), 1
         )
+
+    def test_sameBucketName(self) -> None:
+        """Buckets with one name at two services have different locations, which label their metrics."""
+        blocks = [{"s3_bucket": "b", "s3_endpoint": f"https://{host}.invalid"} for host in ("one", "two")]
+        with patch("txconsul.agent.snapshots.bucket.Bucket", lambda *_: Mock(location="s3://b/")):
+            storages = storages_of(settings({"backup_destinations": {"aws_storage": blocks}}))
+        self.assertEqual([storage.location for storage in storages], ["s3://b/", "s3://b/ (2)"])
 
     def test_destinations(self) -> None:
         """Each block of C{backup_destinations} is one, with the defaults of the single blocks."""

@@ -19,6 +19,10 @@ def storages_of(settings: SnapshotAgent) -> list[Storage]:
         from txconsul.agent.snapshots.bucket import Bucket
 
         storages += [Bucket(bucket, settings.scratch_path) for bucket in settings.buckets]
+    locations = [storage.location for storage in storages]
+    for index, storage in enumerate(storages):
+        if earlier := locations[:index].count(storage.location):  # two services may have buckets with the same name
+            storage.location += f" ({earlier + 1})"
     return storages
 
 
