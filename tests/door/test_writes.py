@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import CancelledError, Deferred, fail
+from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
 from txconsul.driver import TimeSlicer
-from txconsul.errors import NoLeader
+from txconsul.errors import InvalidRequest, NoLeader
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.services import NodeService, ServiceAddress
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.query import Relayed
 
 PUT = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"1"))
 
@@ -39,6 +41,28 @@ class StepsTests(SynchronousTestCase):
             served.call("ConfigEntry.Apply", ConfigEntryRequest(entry=ServiceConfigEntry(name="web")))
         served.clock.advance(0)
         self.assertEqual(len(served.consensus.proposed), 1)
+
+
+class IntegerTests(SynchronousTestCase):
+    """Integers in writes by RPC. A server that runs Consul crashes at one that does not fit its type."""
+
+    def test_ranges(self) -> None:
+        """A write is proposed only if its integers fit."""
+        served = Served()
+
+        def put(flags: int) -> object:
+            request = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", flags=flags))
+            return served.door.call("KVS.Apply", request, Relayed())
+
+        def register(port: int) -> object:
+            service = NodeService(service="web", tagged_addresses={"a": ServiceAddress(port=port)})
+            request = RegisterRequest(node="n", address="10.0.0.1", service=service)
+            return served.door.call("Catalog.Register", request, Relayed())
+
+        for write, valid, invalid in ((put, 2**64 - 1, -1), (register, 2**63 - 1, 2**63)):
+            self.failureResultOf(maybeDeferred(write, invalid), InvalidRequest)
+            self.successResultOf(maybeDeferred(write, valid))
+        self.assertEqual(len(served.consensus.proposed), 2)
 
 
 class TransferTests(SynchronousTestCase):
