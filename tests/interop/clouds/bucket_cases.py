@@ -155,7 +155,7 @@ class BucketTests(TestCase):
         self.addCleanup(server.stop)
 
         async def proved() -> bool:
-            return any(key.endswith(".snap") for key in await deferToThread(self.stored))
+            return [key.endswith(".snap") for key in await deferToThread(self.stored)] == [True]
 
         await eventually(proved, pause=0.5)
         (key,) = await deferToThread(self.stored)
