@@ -55,7 +55,7 @@ class OptionsTests(SynchronousTestCase):
     def startElsewhere(self, *old_files: str) -> tuple[Path, Options]:
         """Start with relative paths as under C{twistd --rundir=run}. Return the first directory, and the options."""
         directory = Path(self.mktemp()).resolve()
-        (directory / "run/data").mkdir(parents=True)
+        (directory / "run/data/services").mkdir(parents=True)
         (directory / "a.hcl").write_text('data_dir = "data"')
         for name in old_files:
             (directory / name).touch()
@@ -79,6 +79,20 @@ class OptionsTests(SynchronousTestCase):
             directory, options = self.startElsewhere("run/data/protection")
         self.assertEqual(options.configuration.data_dir, "data")
         self.assertIn(str(directory / "run/data"), "".join(map(formatEvent, events)))
+
+    def test_registrationInRunDirectory(self) -> None:
+        """A file in one of the agent's folders is enough for that."""
+        self.assertEqual(self.startElsewhere("run/data/services/1")[1].configuration.data_dir, "data")
+
+    def test_foreignFilesInRunDirectory(self) -> None:
+        """Empty folders and the files of others do not make the agent look for its data below the new directory."""
+        directory, options = self.startElsewhere("run/data/notes")
+        self.assertEqual(options.configuration.data_dir, str(directory / "data"))
+
+    def test_watchedFiles(self) -> None:
+        """auto_reload_config polls the files in the first directory."""
+        directory, options = self.startElsewhere()
+        self.assertEqual(options.configuration.files, (str(directory / "a.hcl"),))
 
     def test_dataDir(self) -> None:
         """A data directory that is named is taken; in development there is none."""

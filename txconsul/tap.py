@@ -40,6 +40,7 @@ from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.logs.twist import TwistLogs
 from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
+from txconsul.configuration.own_files import DATA_FILES
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import FlagError, HelpRequested, UnknownFlag, defaults_text
 from txconsul.language.go.quote import quote
@@ -110,11 +111,12 @@ class Options(dict[str, object]):
 
     def resolve_paths(self, directory: str) -> None:
         """Make the paths of the configuration files and of the data absolute, after C{twistd} has left a directory."""
-        flags, configuration = self._flags, self.configuration
+        flags, files = self._flags, tuple(os.path.join(directory, path) for path in self.configuration.files)
+        self.configuration = configuration = msgspec.structs.replace(self.configuration, files=files)
         flags = replace(flags, config_files=tuple(os.path.join(directory, path) for path in flags.config_files))
         data_dir, other = Path(directory, configuration.data_dir), Path(configuration.data_dir).resolve()
         if configuration.data_dir and data_dir.resolve() != other:
-            if any(other.glob("*")):  # earlier releases wrote some files there, which are needed
+            if _has_agent_files(other):  # earlier releases wrote some files there, which are needed
                 text = "Because of --rundir, some files are in {other}. Stop the agent, and move them to {data_dir}"
                 _log.warn(text, other=other, data_dir=data_dir)
             else:
@@ -141,6 +143,12 @@ class Options(dict[str, object]):
 
     def __str__(self) -> str:
         return self.getUsage()
+
+
+def _has_agent_files(directory: Path) -> bool:
+    """Return whether a directory has files of an agent, not only empty folders and the files of others."""
+    patterns = (*DATA_FILES, "checks/*", "secure/*", "serf/*", "services/*")
+    return any(os.path.isfile(path) for pattern in patterns for path in directory.glob(pattern))
 
 
 def _load(flags: AgentFlags, reactor: Any, received: Mapping[str, object] = {}) -> AgentConfiguration:
