@@ -156,6 +156,32 @@ class ACLCommandTests(SynchronousTestCase):
         self.assertEqual(self.run_("acl", "role", "delete", "-name=r").status, 0)
         self.assertEqual(self.run_("acl", "policy", "read", "-name=absent").status, 1)
 
+    def templatesAfter(self, *flags: str) -> list[int]:
+        """Update a role and a token that have one templated policy, and return how many each has then."""
+        counts = []
+        for kind, field in (("role", "ID"), ("token", "AccessorID")):
+            made = self.shown("acl", kind, "create", "-name=a", "-templated-policy=builtin/nomad-server")
+            counts.append(str(self.shown("acl", kind, "update", f"-id={made[field]}", *flags)).count("TemplateName"))
+        return counts
+
+    def test_templatesReplacedByEmptyFile(self) -> None:
+        """A file without templated policies removes the present ones."""
+        self.assertEqual(self.templatesAfter(f"-replace-templated-policy-file={os.devnull}"), [0, 0])
+
+    def test_templatesReplacedByEmptyValue(self) -> None:
+        """An empty value removes the templated policies."""
+        self.assertEqual(self.templatesAfter("-replace-templated-policy="), [0, 0])
+
+    def test_templateAppendedBesideEmptyValue(self) -> None:
+        """Beside a templated policy to append, an empty replacement is ignored, as in Consul."""
+        flags = "-replace-templated-policy=", "-append-templated-policy=builtin/dns"
+        self.assertEqual(self.templatesAfter(*flags), [2, 2])
+
+    def test_bootstrapWithUnknownFormat(self) -> None:
+        """An unknown format is refused before the request, whose token could not be shown."""
+        self.patch(self.it, "ask", lambda *arguments, **headers: self.fail("a request was sent"))
+        self.assertEqual(self.run_("acl", "bootstrap", "-format=JSON").err, "Unknown format: JSON\n")
+
     def test_lists(self) -> None:
         """Each kind of object is listed by its title, with its other lines indented."""
         self.it.granting.methods = Believing()

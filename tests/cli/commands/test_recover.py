@@ -57,6 +57,11 @@ class RecoverTests(SynchronousTestCase):
         self.assertIn("Choose the server with the highest term.", outcome.out.decode())
         self.assertFalse(self.peers.exists())
 
+    def test_aloneFalse(self) -> None:
+        """A word after -alone is not its value, so "-alone false" is refused and starts no recovery."""
+        self.write(OWN, "b", "c")
+        self.assertEqual((self.recover("-alone", "false").status, self.peers.exists()), (1, False))
+
     def test_alone(self) -> None:
         """-alone makes the server the only one, at its old address or at that of -address."""
         self.write("b", OWN, "c")

@@ -36,6 +36,7 @@ def bootstrap(call: Call) -> None:
     """
     if len(call.rest) > 1:
         raise Failed("This command takes up to one argument")
+    call.wants_json()  # an unknown format must not cost the only token
     secret = _read_secret(call, call.rest[0]) if call.rest else ""
     fields = {"BootstrapSecret": secret} if secret else None
     token = call_api(call.client(), "PUT", "/v1/acl/bootstrap", "Failed ACL bootstrapping", fields)

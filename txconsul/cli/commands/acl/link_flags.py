@@ -151,6 +151,13 @@ def templated_policies(call: Call, prefix: str = "") -> list[Item]:
     return policies
 
 
+def templates_after_update(call: Call, old: Item, added: list[Item], replacements: list[Item]) -> list[Item]:
+    """Return the templated policies of an updated token or role. An empty replacement removes the old ones."""
+    if added or call.flags.given.isdisjoint(("replace-templated-policy", "replace-templated-policy-file")):
+        return [*(old.get("TemplatedPolicies") or ()), *added]
+    return replacements
+
+
 def _parse_variables(arguments: Iterable[str]) -> dict[str, str] | None:
     variables = {}
     for text in arguments:

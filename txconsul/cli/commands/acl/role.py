@@ -17,6 +17,7 @@ from txconsul.cli.commands.acl.link_flags import (
     require_link,
     service_identities,
     templated_policies,
+    templates_after_update,
 )
 from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, Item, changed_fields, get_optional, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
@@ -124,7 +125,7 @@ def update(call: Call) -> None:
     id = ROLE.full_id(client, id)
     new_services, new_nodes = service_identities(flags["service-identity"]), node_identities(flags["node-identity"])
     added, replacements = templated_policies(call, "append-"), templated_policies(call, "replace-")
-    if added and replacements:
+    if added and (replacements or flags["replace-templated-policy-file"]):
         raise Failed("Cannot combine the use of append-templated-policy flags with replace-templated-policy")
     current = ROLE.read_for_update(client, id)
     old = {} if flags["no-merge"] else current
@@ -137,7 +138,7 @@ def update(call: Call) -> None:
         "Policies": merge(old.get("Policies"), new_policies, "ID", "Name"),
         "ServiceIdentities": merge_services(old.get("ServiceIdentities"), new_services),
         "NodeIdentities": merge(old.get("NodeIdentities"), new_nodes),
-        "TemplatedPolicies": replacements or [*(old.get("TemplatedPolicies") or ()), *added],
+        "TemplatedPolicies": templates_after_update(call, old, added, replacements),
     }
     show(call, ROLE.update(client, id, fields), role_lines)
 

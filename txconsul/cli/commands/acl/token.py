@@ -19,6 +19,7 @@ from txconsul.cli.commands.acl.link_flags import (
     require_link,
     service_identities,
     templated_policies,
+    templates_after_update,
 )
 from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, ACLObjectKind, Item, call_api, changed_fields
 from txconsul.cli.go_error_messages import go_quoted
@@ -198,12 +199,9 @@ def update(call: Call) -> None:
     fields["ServiceIdentities"] = _identities_after_update(call, "service", fields.get("ServiceIdentities"))
     fields["NodeIdentities"] = _identities_after_update(call, "node", fields.get("NodeIdentities"))
     added, replacements = templated_policies(call, "append-"), templated_policies(call, "replace-")
-    if added and replacements:
+    if added and (replacements or flags["replace-templated-policy-file"]):
         raise Failed("Cannot combine the use of -append-templated-policy flags with replace-templated-policy")
-    if not flags.given.isdisjoint(("replace-templated-policy", "replace-templated-policy-file")):
-        fields["TemplatedPolicies"] = replacements
-    else:
-        fields["TemplatedPolicies"] = [*(fields.get("TemplatedPolicies") or ()), *added]
+    fields["TemplatedPolicies"] = templates_after_update(call, fields, added, replacements)
     show(call, call_api(client, "PUT", api_path(TOKEN.path, id), f"Failed to update token {id}", fields), token_lines)
 
 

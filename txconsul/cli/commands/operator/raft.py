@@ -169,6 +169,8 @@ def recover(call: Call) -> None:
 
           $ txconsul operator raft recover -data-dir=DIR -save=FILE -before=1234
     """
+    if call.rest != ["true"]:  # "-alone true" does what it says, but "-alone false" would do the same
+        call.limit_arguments(0)
     path = call.required_flag("data-dir", "Must specify -data-dir")
     if call.flags["address"] and not call.flags["alone"]:
         raise Failed("-address needs -alone")
