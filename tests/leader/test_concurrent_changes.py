@@ -55,6 +55,16 @@ class ConcurrentChangeTests(SynchronousTestCase):
         response = self.leader.ask("GET", "/v1/connect/intentions/check?source=web&destination=db")
         self.assertFalse(response.json()["Allowed"])
 
+    def test_expiryDuringRestore(self):
+        """A key that expires during a restore is not deleted from the snapshot, in which it has no TTL."""
+        self.leader.ask("PUT", "/v1/kv/a", "1")
+        archive = self.leader.ask("GET", "/v1/snapshot").body
+        self.assertTrue(self.leader.ask("PUT", "/v1/txconsul/kv/a?ttl=1s", "1").json())
+        self.leader.disk.sync_seconds = lambda: 0.7
+        self.leader.ask("PUT", "/v1/snapshot", archive)
+        self.cluster.advance(3)
+        self.assertEqual(self.leader.ask("GET", "/v1/kv/a").status, 200)
+
     @slow
     def test_removalBeforePromotion(self):
         """A server that was removed since the last health check does not come back as a voter."""

@@ -218,6 +218,27 @@ class SnapshotFaultTests(SynchronousTestCase):
         disk.heal()
         self.assertEqual(save(store, 3).index, 3)
 
+    def test_fullAfterRename(self) -> None:
+        """A snapshot whose final name cannot be synced is deleted. The next start would load a refused restore."""
+        disk = FakeDisk("/snapshots")
+        store = new_store(disk)
+        before = save(store, 1)
+        disk.fail("sync_directory", errno.ENOSPC, path="/snapshots")
+        refusal(self, store.create(2, 2, SERVERS, 1).finish(), DiskFull)
+        self.assertEqual(disk.list("/snapshots"), [before.id])
+
+    def test_finalNameStays(self) -> None:
+        """If such a snapshot cannot lose its final name either, the disk has failed."""
+
+        def fail_after_rename(operation: str, path: str) -> None:
+            if operation in ("rename", "sync_directory") and f"/snapshots/{sink.id}" in disk.directories:
+                raise OSError(errno.ENOSPC, "No space left on device")
+
+        disk = FakeDisk("/snapshots")
+        sink = new_store(disk).create(2, 2, SERVERS, 1)
+        disk.hook = fail_after_rename
+        refusal(self, sink.finish(), DiskFailed)
+
     def test_writeAfterEnd(self) -> None:
         """A finished snapshot refuses more data, and a second end."""
         store = new_store(FakeDisk("/snapshots"))

@@ -187,7 +187,12 @@ class SnapshotSink:
             files.rename(self._directory, final)
             files.sync_directory(store.directory)
         except OSError as error:
+            if files.is_directory(final):  # the next start would load a restore that was refused
+                with DiskErrors(final, is_lost=True):
+                    files.rename(final, self._directory)
             self._remove()
+            with suppress(OSError):  # there may be space for it now
+                files.sync_directory(store.directory)
             raise disk_error(error, self._directory) from None
         store.add_complete(meta.id)
         return meta

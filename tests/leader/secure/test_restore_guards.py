@@ -49,6 +49,15 @@ class RestoreTests(FoundedTestCase):
         self.result(self.writer.exclusively(lambda: write_global_tokens(self.writer, self.writer.cluster)))
         return self.writer.cluster.global_tokens
 
+    def test_policyNameInUse(self):
+        """The policy of a token that stays gets another name if a policy of the snapshot has its name."""
+        self.put_policy(id_of("other"), "TXCONSUL-DNS")
+        self.save()
+        self.put_global_tokens()
+        self.restore()
+        policy = self.server.store.acl_policies.policy(DNS_POLICY_ID)[1]
+        self.assertEqual(policy.name, f"txconsul-dns-{DNS_POLICY_ID}")
+
     def test_ownSnapshot(self):
         """The running agents stay with their tokens. An agent that only the snapshot has is removed."""
         self.admit("old")

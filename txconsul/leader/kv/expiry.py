@@ -112,7 +112,7 @@ class KeyExpiry(StateWatcher):
 
     def _delete(self, now: int) -> None:
         proposed = self._consensus.unapplied()
-        if proposed is None:  # a snapshot is being restored
+        if proposed is None or self._consensus.is_restoring:  # the snapshot may have another expiry at the same index
             self._check_in(RETRY_SECONDS)
             return
         writes = _writes(proposed)

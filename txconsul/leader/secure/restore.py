@@ -25,6 +25,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.records.secure.cluster import SERVER, AgentRecord, RemovedKey, SecureCluster
+from txconsul.state.acl.hashes import policy_hash
 from txconsul.state.acl.tokens import BOOTSTRAP_INDEX
 from txconsul.state.db.uuid_keys import uuid_key
 from txconsul.state.secure import PREFIX, Row, SecureState, entry_of
@@ -45,12 +46,13 @@ class _Contents:
 
     @ivar rows: where the rows of C{state} are in the stream.
     @ivar tokens: where each token is, by its accessor ID and by its secret.
+    @ivar policies: their names in lower case, by their IDs.
     """
 
     state: SecureState = field(default_factory=SecureState)
     rows: list[_Span] = field(default_factory=list)
     tokens: dict[str, _Span] = field(default_factory=dict)
-    policies: set[str] = field(default_factory=set)
+    policies: dict[str, str] = field(default_factory=dict)
     has_bootstrap_index: bool = False
 
 
@@ -69,7 +71,8 @@ def _read_contents(source: BinaryIO) -> Steps[_Contents]:
             token = from_wire(ACLToken)(record.value)
             contents.tokens[token.accessor_id] = contents.tokens[token.secret_id] = record.span
         elif record.type == Command.ACL_POLICY_SET:
-            contents.policies.add(from_wire(ACLPolicy)(record.value).id)
+            policy = from_wire(ACLPolicy)(record.value)
+            contents.policies[policy.id] = policy.name.lower()
         elif isinstance(record.value, dict) and record.value.get(b"Key") == BOOTSTRAP_INDEX.encode():
             contents.has_bootstrap_index = bool(record.value.get(b"Value"))
     return contents
@@ -198,15 +201,21 @@ class _Merge:
     def _added(self, rows: Iterable[Row], tokens: Iterable[ACLToken]) -> Iterator[tuple[int, object]]:
         for row in rows:
             yield _record(Command.SYSTEM_METADATA, entry_of(row))
-        policies = set(self._contents.policies)
+        policies, names = set(self._contents.policies), set(self._contents.policies.values())
         for token in tokens:
             yield _record(Command.ACL_TOKEN_SET, token)
             for id in [one.id for one in token.policies or () if one.id not in policies]:
                 policies.add(id)
                 if (policy := self._store.acl_policies.policy(id)[1]) is not None:
-                    yield _record(Command.ACL_POLICY_SET, policy)
+                    yield _record(Command.ACL_POLICY_SET, _renamed(policy) if policy.name.lower() in names else policy)
         if not self._contents.has_bootstrap_index and (index := self._store.acl_tokens.bootstrap_index):
             yield Command.INDEX, {"Key": BOOTSTRAP_INDEX, "Value": index}  # or else any caller could bootstrap
+
+
+def _renamed(policy: ACLPolicy) -> ACLPolicy:
+    """Return a policy with its ID after its name, within the limit of 128 characters."""
+    policy = replace(policy, name=f"{policy.name[:91]}-{policy.id}")
+    return replace(policy, hash=policy_hash(policy))
 
 
 def _place(cluster: SecureCluster) -> tuple[str, str]:
