@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import re
+from itertools import product
 from typing import Any
 
 from hypothesis import given
@@ -15,10 +17,11 @@ from tests.xds.snapshots import DB, LEAF, TRUST, configuration, found, generated
 from txconsul.records.catalog.services import NodeService, PeeringServiceMeta, ServiceConnect
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
+from txconsul.xds.builders.ambiguous_certificates import ambiguity_filters
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.rbac import rbac_rules
 from txconsul.xds.builders.upstreams import exported_upstream
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, URLS
 from txconsul.xds.kinds.mesh_gateway import MeshGateway
 from txconsul.xds.kinds.mesh_gateway_peering import ExportedChain, GatewayPeering
 
@@ -82,6 +85,15 @@ class GatewayTests(SynchronousTestCase):
         (chain,) = filter_chains(there).values()
         self.assertEqual((found(chain, "normalize_path"), "dot_segments" in found(chain, "name")), ([True], True))
         self.assertIn("/a..", found(found(there[ROUTE]["db"], "headers"), "prefix"))
+
+    def test_addedCaller(self) -> None:
+        """Routers and splitters can add any header but that which names the caller."""
+        changes = {"RequestHeaders": {"Set": {"X-Forwarded-Client-Cert": "a", "other": "b"}}}
+        router = {"Kind": "service-router", "Name": "db", "Routes": [{"Destination": changes}]}
+        splitter = {"Kind": "service-splitter", "Name": "db", "Splits": [{"Weight": 100, **changes}]}
+        for entry in (router, splitter):
+            there = generated(gateway(exported=exported(HTTP, entry), leaf=LEAF))
+            self.assertEqual(found(there[ROUTE], "key"), ["other"])
 
     def test_httpUnprotected(self) -> None:
         """Without its certificate or the peer's roots, the gateway does not serve the service."""
@@ -226,3 +238,43 @@ class ForwardedCallerTests(SynchronousTestCase):
         local = [Intention(source_name="web", action="deny")]
         self.assertFalse(allows(local, True, GATEWAY, element(service("t", "web"))))
         self.assertTrue(allows(of_web("allow"), True, GATEWAY, web, is_http=False))
+
+
+def is_closed(filters: list[Any], *names: str) -> bool:
+    """Return whether network filters deny a certificate. As in Envoy, a principal matches if any name does."""
+
+    def matches(principal: dict[str, Any]) -> bool:
+        ((kind, value),) = principal.items()
+        if kind != "authenticated":
+            return (all if kind == "and_ids" else any)(map(matches, value["ids"]))
+        ((how, text),) = value["principal_name"].items()
+        return any(name.startswith(text) if how == "prefix" else text in name for name in names)
+
+    denials = [one for one in filters if one["typed_config"].get("rules", {}).get("action") == "DENY"]
+    return any(matches(one) for principals in found(denials, "principals") for one in principals)
+
+
+class AmbiguityTests(SynchronousTestCase):
+    """L{ambiguity_filters}."""
+
+    def test_twoDomains(self) -> None:
+        """Two IDs are denied exactly if their trust domains differ."""
+        filters = ambiguity_filters("t.consul", [f"{name}.consul" for name in "abcda"])
+        for one, other in product("abcdt", repeat=2):
+            self.assertEqual(is_closed(filters, service(one, "web"), service(other, "db")), one != other)
+
+    def test_nameInHeader(self) -> None:
+        """A DNS name is denied only if it would look like a URI in the header."""
+        filters = ambiguity_filters("t.consul", ["a.consul"])
+        names = ("web.example", f"a;URI={service('t', 'db')}")
+        self.assertEqual([is_closed(filters, service("a", "web"), name) for name in names], [False, True])
+
+    def test_listeners(self) -> None:
+        """Generated and custom listeners of sidecars have the filter, and so do mesh gateways that end TLS."""
+        manager = {"@type": URLS["HttpConnectionManager"], "stat_prefix": "own", "route_config": {}}
+        own = {"@type": LISTENER, "filter_chains": [{"filters": [{"name": "http", "typed_config": manager}]}]}
+        configs = ({}, {"protocol": "http"}, {"protocol": "http", "envoy_public_listener_json": json.dumps(own)})
+        sidecars = [replace(known(config=config), peers=PEERS) for config in configs]
+        for snapshot in (*sidecars, gateway(exported=exported(HTTP), leaf=LEAF)):
+            filters = found(generated(snapshot)[LISTENER], "filters")[0]
+            self.assertTrue(is_closed(filters, service("one", "web"), service("t", "db")))

@@ -1,12 +1,14 @@
 """What proxies learn about cluster peers."""
 
 from cryptography.hazmat.primitives.serialization import Encoding
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.mesh.scripted_queries import QueriesTestCase
 from tests.connect.making import authority
+from txconsul.agent.mesh.kinds.mesh_gateway_peering import verifiable_peers
 from txconsul.agent.mesh.peer_queries import peers_of_service
 from txconsul.endpoints.peering import trust_bundles_of_service
-from txconsul.records.peering import PeeringTrustBundle
+from txconsul.records.peering import PeeringTrustBundle, PeerTrust
 
 
 class PeerRootTests(QueriesTestCase):
@@ -18,3 +20,32 @@ class PeerRootTests(QueriesTestCase):
         peers_of_service(self.queries, "web")
         self.respond(trust_bundles_of_service, "dc1", [PeeringTrustBundle(peer_name="two", root_pems=("text", root))])
         self.assertEqual([peer.root_pems for peer in peers_of_service(self.queries, "web")], [(root,)])
+
+    def test_otherBlocks(self) -> None:
+        """A root is used without the PEM blocks that are no certificates."""
+        root = authority(1)[1].public_bytes(Encoding.PEM).decode()
+        text = f"{root}-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"
+        peers_of_service(self.queries, "web")
+        self.respond(trust_bundles_of_service, "dc1", [PeeringTrustBundle(peer_name="two", root_pems=(text,))])
+        self.assertEqual([peer.root_pems for peer in peers_of_service(self.queries, "web")], [(root,)])
+
+
+class GatewayPeerTests(SynchronousTestCase):
+    """L{verifiable_peers}."""
+
+    def count(self, domain: str, *roots: str) -> int:
+        """Return how many peers with this trust domain are trusted. Each has one of the roots."""
+        peers = [PeerTrust(name=str(at), trust_domain=domain, root_pems=(root,)) for at, root in enumerate(roots)]
+        return len(verifiable_peers("own", peers))
+
+    def test_sameCluster(self) -> None:
+        """Two peerings with one cluster are both trusted."""
+        self.assertEqual(self.count("far", "A", "A"), 2)
+
+    def test_otherRoots(self) -> None:
+        """A trust domain that is claimed with different roots is not trusted."""
+        self.assertEqual(self.count("far", "A", "A", "B"), 0)
+
+    def test_ownDomain(self) -> None:
+        """A peer cannot claim the IDs of this cluster, or a part of them."""
+        self.assertEqual([self.count(domain, "A") for domain in ("own", "own/ns")], [0, 0])

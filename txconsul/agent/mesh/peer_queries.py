@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
@@ -70,11 +71,11 @@ def _readable_roots(bundle: PeeringTrustBundle) -> tuple[str, ...]:
     roots = []
     for pem in bundle.root_pems:
         try:
-            x509.load_pem_x509_certificates(pem.encode())
+            certificates = x509.load_pem_x509_certificates(pem.encode())
         except UNREADABLE:
             _log.warn("A malformed root certificate of a peer is ignored peer={peer}", peer=bundle.peer_name)
-        else:
-            roots.append(pem)
+        else:  # without other PEM blocks, which Envoy would parse too
+            roots.append(b"".join(one.public_bytes(Encoding.PEM) for one in certificates).decode())
     return tuple(roots)
 
 

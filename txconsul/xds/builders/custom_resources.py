@@ -86,9 +86,8 @@ def _protected(out: Output, inbound: Inbound, chain: Message) -> Message:
     if generated is None:
         return {**chain, "filters": []}
     ours = config_of(generated, HTTP_MANAGER)
-    if own is None or ours is None:
-        chain = {**chain, "filters": [*generated["filters"][:-1], *chain.get("filters", ())]}
-    else:
+    chain = {**chain, "filters": [*generated["filters"][:-1], *chain.get("filters", ())]}
+    if own is not None and ours is not None:
         first = [one for one in ours["http_filters"] if one["name"] not in _NOT_INJECTED]
         manager = {**{name: ours.get(name) for name in _NORMALIZATION}, **own}
         mode = own.get("forward_client_cert_details")

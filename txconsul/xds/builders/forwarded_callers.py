@@ -53,6 +53,19 @@ def unknown_callers(own_trust: str, known: list[Message]) -> Message:
     return {"and_ids": {"ids": [gateway, *[{"not_id": caller} for caller in known]]}}
 
 
+def without_added_header(route: Message) -> Message:
+    """Return a mesh gateway's C{Route} in which no router or splitter can name another caller."""
+
+    def cleaned(owner: Message) -> Message:
+        added = [one for one in owner.get("request_headers_to_add", ()) if one["header"]["key"].lower() != HEADER]
+        return {**owner, "request_headers_to_add": added}
+
+    action = route["route"]
+    if splits := action.get("weighted_clusters"):
+        action = {**action, "weighted_clusters": {"clusters": [*map(cleaned, splits["clusters"])]}}
+    return {**cleaned(route), "route": action}
+
+
 def _gateway(trust: str, datacenter_regex: str) -> Message:
     regex = f"^spiffe://{re.escape(trust)}/gateway/mesh/dc/{datacenter_regex}$"
     return {"authenticated": {"principal_name": {"safe_regex": {"regex": regex}}}}

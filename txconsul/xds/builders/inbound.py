@@ -6,6 +6,7 @@ Source: Consul's documentation of intentions and of C{mesh} entries; Envoy's API
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 
@@ -16,6 +17,7 @@ from txconsul.records.config_entry.mesh import MeshHTTPConfig
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids
+from txconsul.xds.builders.ambiguous_certificates import ambiguity_filters
 from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
 from txconsul.xds.builders.jwt_providers import JWTProviders, add_jwt_providers, jwt_filters
@@ -28,6 +30,7 @@ from txconsul.xds.output import Output
 #: A service's SPIFFE ID in the header with the client's certificate, and the names of its groups.
 _IDENTITY = r".*URI=spiffe://([^/]+.[^/]+)(?:/ap/([^/]+))?/ns/([^/]+)/dc/([^/]+)/svc/([^/;,]+).*"
 _IDENTITY_KEYS = ("trust-domain", "partition", "namespace", "datacenter", "service")
+_TRUST_DOMAIN = re.compile(r"[\w.-]{1,255}", re.ASCII)
 
 
 class Inbound(Record, frozen=True):
@@ -60,11 +63,12 @@ class Inbound(Record, frozen=True):
 
 def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
     """
-    The peers whose trust domain is unique. A peer with the trust domain of this cluster or of another peer could
-    impersonate their services. Peers that have not sent their roots yet are left out, too.
+    The peers whose trust domain is valid and unique. A peer with the trust domain of this cluster or of another peer
+    could impersonate their services. Peers that have not sent their roots yet are left out, too.
     """
     claims = Counter([trust_domain, *(peer.trust_domain for peer in peers)])
-    return [peer for peer in peers if claims[peer.trust_domain] == 1 and peer.trust_domain and peer.root_pems]
+    valid = [peer for peer in peers if _TRUST_DOMAIN.fullmatch(peer.trust_domain) and peer.root_pems]
+    return [peer for peer in valid if claims[peer.trust_domain] == 1]
 
 
 def inbound_filter_chain(
@@ -103,7 +107,8 @@ def inbound_filter_chain(
         filters = [rbac, tcp_proxy(out, stat_prefix, cluster, inbound.idle_timeout)]
     ids = None if is_http else _allowed_ids(out, inbound)
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
-    return {"filters": [*first, *filters], "transport_socket": tls}
+    guard = ambiguity_filters(options.trust_domain, inbound.peers.values())
+    return {"filters": [*first, *guard, *filters], "transport_socket": tls}
 
 
 def _forged_claims_filters(unusable: JWTProviders) -> list[Message]:

@@ -35,6 +35,7 @@ from txconsul.xds.builders.clusters import (
 from txconsul.xds.builders.custom_resources import add_custom_cluster, add_custom_listener, parse_setting
 from txconsul.xds.builders.endpoints import Instances, add_endpoints, health_and_weight
 from txconsul.xds.builders.filters import gateway_connection_manager, http_connection_manager, tcp_proxy
+from txconsul.xds.builders.forwarded_callers import without_added_header
 from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import (
     NO_TIMEOUT,
@@ -327,5 +328,6 @@ def _add_upstream_routes(out: Output, routing: UpstreamRouting, is_for_peers: bo
     """Add the routes to an HTTP upstream, by its name."""
     routes = routes_to(out, routing)
     if is_for_peers:
+        routes = [*map(without_added_header, routes)]
         routes = [confined({**route, "route": {"timeout": NO_TIMEOUT, **route["route"]}}) for route in routes]
     add_route_configuration(out, routing.name, [any_host(routing.name, routes)])

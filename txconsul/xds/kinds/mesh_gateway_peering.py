@@ -16,6 +16,7 @@ from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.peering import PeerTrust
 from txconsul.steps import Steps
+from txconsul.xds.builders.ambiguous_certificates import ambiguity_filters
 from txconsul.xds.builders.clusters import Cluster
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.listeners import usable_server_names
@@ -125,9 +126,10 @@ def _filter_chain(out: Output, routing: UpstreamRouting, peers: Sequence[str], c
     @param callers: for HTTP, the peers whose certificates are accepted.
     """
     names = usable_server_names([exported_name(out.options.trust_domain, peer, routing.name) for peer in peers])
+    guard = ambiguity_filters(out.options.trust_domain, [peer.trust_domain for peer in callers])
     chain = {
         "filter_chain_match": {"server_names": names},
-        "filters": [upstream_filter(out, routing, is_for_peers=True)],
+        "filters": [*guard, upstream_filter(out, routing, is_for_peers=True)],
     }
     if routing.chain.protocol in HTTP_LIKE:
         chain["transport_socket"] = downstream_tls(out, routing.chain.protocol, LEAF, add_caller_roots(out, callers))
