@@ -9,6 +9,7 @@ import resource
 import runpy
 import signal
 import threading
+from contextlib import chdir
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -69,6 +70,18 @@ class Recording:
 
 class ValidationTests(SynchronousTestCase):
     """C{make_agent} refuses what a normal start refuses."""
+
+    def test_securedInRunDirectory(self) -> None:
+        """A secured directory is not opened with settings that were validated before twistd's change of directory."""
+        for name, content in (("secure/env.json", "{}"), ("protection", '{"secured_key": "ab"}')):
+            directory = Path(self.mktemp()).resolve()
+            (path := directory / "run/data" / name).parent.mkdir(parents=True)
+            path.write_text(content)
+            with chdir(directory):
+                service = make_agent({"data_dir": "data", "bind_addr": "127.0.0.1"})
+            self.patch(service._run, "start", lambda *arguments: self.fail("the agent has started"))
+            with chdir(directory / "run"):
+                self.assertIn("secured agent", str(self.assertRaises(ConfigurationError, service.startService)))
 
     def test_refused(self) -> None:
         """Each error is a ConfigurationError that names the cause."""

@@ -9,8 +9,9 @@ import signal
 import sys
 import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from twisted.application.service import Service
@@ -36,6 +37,8 @@ from txconsul.client.registration import Registration
 from txconsul.client.runtime.async_results import AwaitableResult, ReactorResult
 from txconsul.configuration import AgentConfiguration, agent_flags, load
 from txconsul.configuration.addresses import is_wildcard
+from txconsul.configuration.own_files import PROTECTION_FILE
+from txconsul.configuration.protection_file import decode_record
 from txconsul.errors import ConfigurationError, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.language.go.flags import FlagError, HelpRequested
@@ -223,13 +226,15 @@ class AgentService(Service):
         L{when_ready} and L{when_stopped}.
 
         @raise RuntimeError: the agent is running, or its stop is not complete.
-        @raise ConfigurationError: after a stop the configuration is read again, and it has become invalid.
+        @raise ConfigurationError: the configuration is read again, as after a stop, and it has become invalid.
         """
         if self._run.is_over:
             self._configuration = self._read()
             self._run = _Run(self._on_stopping)
         elif self._run.has_started:
             raise RuntimeError("the agent is still running")
+        elif not self._configuration.is_secured and _looks_secured(self._configuration.data_dir):
+            self._configuration = self._read()  # after twistd --rundir, a relative path names another directory
         super().startService()
         if ignored := [key for key in _LOG_KEYS if key in self._configuration.origins]:
             _log.warn(
@@ -302,6 +307,16 @@ class AgentService(Service):
     def _on_stopping(self) -> None:
         super().stopService()
         self._free_ports.release()
+
+
+def _looks_secured(data_dir: str) -> bool:
+    """Return whether a secured agent may have used a data directory."""
+    if not data_dir:
+        return False
+    with suppress(OSError):
+        if (record := decode_record(Path(data_dir, PROTECTION_FILE).read_bytes())) and record.secured_key:
+            return True
+    return os.path.isdir(Path(data_dir, "secure"))
 
 
 def _client_addresses(configuration: AgentConfiguration) -> set[str]:
