@@ -33,7 +33,7 @@ def ping(reactor: object, address: str) -> Deferred[None]:
     @raise CannotPing: there is no socket for that.
     """
     if not IReactorFDSet.providedBy(reactor):
-        raise CannotPing("this agent's network has no pings")
+        raise CannotPing("cannot ping: this agent's network has no real sockets")
     return _Echo(IReactorFDSet(reactor), address).replied
 
 

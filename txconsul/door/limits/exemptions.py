@@ -109,6 +109,8 @@ class LimitExemptions:
             return True
         if method in _ENTRY_WRITES or method in _REPLICATION - {"ConfigEntry.ListAll"}:
             return False
-        return authorizer.may("read", "operator") and not self._readers.refusal(
-            authorizer.accessor, ORDINARY, self._agent.clock.seconds()
-        )
+        return authorizer.may("read", "operator") and self._take_reader_allowance(authorizer.accessor)
+
+    def _take_reader_allowance(self, accessor: str) -> bool:
+        """Count a request against the token's L{READER_RATE}, and return whether that rate allows it."""
+        return not self._readers.refusal(accessor, ORDINARY, self._agent.clock.seconds())

@@ -78,7 +78,7 @@ def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Au
 
 @server("Status.Load", LoadRequest, checks_token=False, reply=LoadReport)
 def load(server: ServerContext, request: LoadRequest, authorizer: Authorizer) -> Deferred[LoadReport]:
-    """Return whether this server is busy, or the next one for a request. All callers share the measurements."""
+    """Return whether this server, or the one that it forwards to, is busy. All callers share the measurements."""
     return server.load.measure(request.destination).addCallback(
         lambda is_busy: LoadReport(is_busy=is_busy, shortage=server.load.shortage)
     )

@@ -101,7 +101,7 @@ class ConfigEntries:
         if _has_virtual_ip(entry) and self._virtual_ips.enabled:
             self._virtual_ips.assign(index, entry.entry_name)
         gateway_services = {*tables.gateways.services_of_entry(present)}
-        # any service with the gateway's name counts as a gateway here: see Registrations.readdress
+        # any service with the gateway's name counts as a gateway here: see CatalogWriter.readdress
         has_instances = entry.entry_name.lower() in tables.services_by_name
         left = set() if has_instances else {name for name in gateway_services if not tables.can_reach(name)}
         tables.config_entries.put((entry.KIND, entry.entry_name.lower()), entry)

@@ -1,4 +1,4 @@
-"""The rule about requests that keep failing at an entrance of an agent. It needs no known cause."""
+"""The doctor's rule that reports requests which keep failing at an agent's entrance. It needs no known cause."""
 
 from __future__ import annotations
 

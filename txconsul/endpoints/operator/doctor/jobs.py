@@ -1,4 +1,4 @@
-"""The rule about background jobs: backups, cluster peers, replication and all others."""
+"""The doctor's rule that reports failing background jobs: backups, cluster peers, replication and all others."""
 
 from __future__ import annotations
 

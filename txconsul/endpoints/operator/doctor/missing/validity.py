@@ -1,4 +1,4 @@
-"""The rule about certificates that are not valid yet, as after they were made with a clock that was ahead."""
+"""The doctor's rule that reports certificates which are not valid yet, as when their issuer's clock was ahead."""
 
 from __future__ import annotations
 
