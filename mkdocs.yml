@@ -141,6 +141,8 @@ nav:
           - Overview: docs/internals/README.md
           - docs/internals/tour.md
           - docs/internals/design.md
+          - docs/internals/recipes.md
+          - docs/internals/tools.md
           - docs/internals/http.md
           - docs/internals/dns.md
           - docs/internals/rpc.md
@@ -152,6 +154,7 @@ nav:
           - docs/internals/caching.md
           - docs/internals/overload.md
           - docs/internals/protections.md
+          - docs/internals/doctor.md
           - docs/internals/acl.md
           - docs/internals/secure.md
           - docs/internals/secured-agents.md

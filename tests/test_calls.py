@@ -16,7 +16,7 @@ class CallTests(SynchronousTestCase):
         if sys.version_info[:2] != (3, 11):
             self.skipTest("the numbers are those of Python 3.11")
         run = subprocess.run([sys.executable, "-m", "benchmarks.calls"], cwd=ROOT, capture_output=True, text=True)
-        self.assertEqual(run.returncode, 0, f'{run.stderr}See "Count calls" in docs/contributing.md')
+        self.assertEqual(run.returncode, 0, f'{run.stderr}See "Count calls" in docs/internals/tools.md')
 
     def test_excesses(self) -> None:
         """A workload fails with a tenth more calls, and if it has no recorded number."""

@@ -1,7 +1,7 @@
 """
 An agent keeps nothing of what has been deleted: no reference cycle, and no item in a container without a limit.
 
-C{tox -e search} compares 50 rounds with 500. docs/contributing.md says what to do when a test fails.
+C{tox -e search} compares 50 rounds with 500. docs/internals/tools.md says what to do when a test fails.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.sources import modules
 
-HINT = "see 'Add a guard' in docs/contributing.md"
+HINT = "see 'Add a guard' in docs/internals/recipes.md"
 
 #: The names of functions that refuse by an error or by a text.
 GUARD = re.compile(

@@ -74,7 +74,7 @@ class DeclarationTests(SynchronousTestCase):
     def test_services(self) -> None:
         """Each service has the attribute C{jobs}; also one that only a rare configuration starts."""
         found = {name for source in sources().values() for name in services_without_declaration(source)}
-        self.assertEqual(found, NOT_STARTED_BY_AGENTS, "see 'Add a background job' in docs/contributing.md")
+        self.assertEqual(found, NOT_STARTED_BY_AGENTS, "see 'Add a background job' in docs/internals/recipes.md")
 
     def test_loops(self) -> None:
         """A module that does something later or repeatedly reports its errors to a job, or says why not."""
@@ -83,7 +83,7 @@ class DeclarationTests(SynchronousTestCase):
             covered = {name for name in found if f"{name}.".startswith(f"{listed}.")}
             self.assertTrue(covered, f"{listed} need not be listed")
             found -= covered
-        self.assertEqual(found, set(), "see 'Add a background job' in docs/contributing.md")
+        self.assertEqual(found, set(), "see 'Add a background job' in docs/internals/recipes.md")
 
     def test_kinds(self) -> None:
         """The table has exactly the kinds that are used."""

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.sources import modules
 
-HINT = "see 'Add a background job' in docs/contributing.md"
+HINT = "see 'Add a background job' in docs/internals/recipes.md"
 
 _PAUSE = r"[\w.]*(?:pause|retry|backoff|delay|seconds|wait|sleep|interval)\w*"
 _FACTOR = r"(?:2|2\.0|1\.5|3)"
