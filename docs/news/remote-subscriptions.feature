@@ -1,1 +1,0 @@
-Servers subscribe to the watched services of other datacenters, so that only the changed instances cross the WAN.
