@@ -58,6 +58,7 @@ from txconsul.records.command import Command
 from txconsul.records.query import QueryOptions
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.secrets import same_secret
+from txconsul.state.commands import encode_command
 from txconsul.state.db.recent_changes import CHANGES_MAX
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.store import Store
@@ -65,8 +66,8 @@ from txconsul.steps import Steps
 
 #: Items read or written at once.
 BATCH = 512
-#: If the rules of a batch have more characters, its policies are written one by one. Followers refuse a huge entry.
-BATCH_RULES_MAX = 1 << 20
+#: A larger batch is divided into commands of about this size. Followers refuse a huge entry.
+COMMAND_BYTES = 1 << 20
 #: Seconds for which a primary is not asked for changes after it lacked that method. Consul logs each such call.
 MISSING_METHOD_SECONDS = 3600.0
 #: Compared in both roles and tokens.
@@ -272,10 +273,8 @@ class _ReplicatedACLs(Generic[Item]):
                 replaced.update(map(self.key, items))
             elif outdated := self._with_other_secrets(items):
                 changes.append(self._delete_command(outdated))
-            if sum(len(item.rules) for item in items if isinstance(item, acl.ACLPolicy)) > BATCH_RULES_MAX:
-                changes += [self._set_command([item]) for item in items]
-            elif items:
-                changes.append(self._set_command(items))
+            commands = len(encode_command(*self._set_command(items))) // COMMAND_BYTES + 1
+            changes += map(self._set_command, _batches(items, max(1, len(items) // commands)))
         return changes
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
@@ -322,8 +321,9 @@ class _ReplicatedACLs(Generic[Item]):
         ]
 
 
-def _batches(items: Sequence[Item]) -> list[Sequence[Item]]:
-    return [items[start : start + BATCH] for start in range(0, len(items), BATCH)]
+def _batches(items: Sequence[Item], size: int = 0) -> list[Sequence[Item]]:
+    size = size or BATCH
+    return [items[start : start + size] for start in range(0, len(items), size)]
 
 
 class _ACLReplicator(Replicator[Item]):
