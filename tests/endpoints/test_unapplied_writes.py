@@ -7,6 +7,7 @@ from tests.endpoints.acl.permitted import EndpointTestCase, permitted
 from txconsul.door.method_registry import NoCommit
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery, ServiceQuery
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.command import Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry, UpstreamConfig, UpstreamConfiguration
@@ -119,7 +120,7 @@ class QueryTests(EndpointTestCase):
 
 
 class CustomizationTests(EndpointTestCase):
-    """A config entry has Envoy's JSON, which a service's token may keep but not set."""
+    """A config entry or a registration has Envoy's JSON, which a service's token may keep but not set."""
 
     def test_being_removed(self):
         """It cannot be kept behind a command that removes it."""
@@ -134,4 +135,33 @@ class CustomizationTests(EndpointTestCase):
 
         keep_behind(None, stored, ConfigEntryRequest(entry=ServiceConfigEntry(name="db")))
         for removal in (replace(stored, op="delete-cas"), replace(stored, entry=ServiceConfigEntry(name="Web"))):
+            self.assertRefused("mesh:write", keep_behind, removal)
+
+    def test_registration(self):
+        """A registration cannot keep it behind a command that removes it from that instance."""
+        plain = NodeService(id="ID", service="web")
+        service = replace(plain, id="Id", proxy=ConnectProxyConfig(config={"envoy_local_cluster_json": "{}"}))
+        stored = RegisterRequest(node="N", address="a", service=service)
+        self.served.write(Command.REGISTER, stored)
+
+        def keep_behind(*commands):
+            self.served.consensus.waiting = [*commands]
+            self.call("Catalog.Register", permitted("service:write:web"), node="N", address="a", service=service)
+
+        def transaction(verb, node="N", service=plain):
+            return TxnRequest(ops=(TxnOp(service=TxnServiceOp(verb=verb, node=node, service=service)),))
+
+        def removals(node):
+            return [
+                RegisterRequest(node=node, service=plain),
+                DeregisterRequest(node=node, service_id="ID"),
+                DeregisterRequest(node=node),
+                transaction("cas", node),
+                transaction("delete", node, service),
+                TxnRequest(ops=(TxnOp(node=TxnNodeOp(verb="delete", node=Node(node=node))),)),
+            ]
+
+        keep_behind(None, stored, transaction("get"), transaction("set", service=NodeService(id="x")), *removals("o"))
+        keep_behind(DeregisterRequest(node="N", check_id="c"), DeregisterRequest(node="N", service_id="x"))
+        for removal in removals("N"):
             self.assertRefused("mesh:write", keep_behind, removal)

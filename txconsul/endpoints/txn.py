@@ -87,20 +87,20 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
         return TxnOp(kv=op.kv)
     if op.node is not None:
         if _is_write_verb("node", op.node.verb):
-            _authorize_node(store, op.node, _write_permissions(write_context))
+            _authorize_node(store, op.node, _for_write(write_context).permissions)
         elif write_context is not None:
             validate_node_id(store, op.node.node.id)
         return TxnOp(node=op.node)
     if op.service is not None:
         changes = _is_write_verb("service", op.service.verb)
         return TxnOp(
-            service=_prepare_service(store, op.service, authorizer, _write_permissions(write_context))
+            service=_prepare_service(store, op.service, authorizer, _for_write(write_context))
             if changes
             else _prepare_service_read(op.service)
         )
     if op.check is not None:
         changes = _is_write_verb("check", op.check.verb)
-        return TxnOp(check=_prepare_check(op.check, _write_permissions(write_context)) if changes else op.check)
+        return TxnOp(check=_prepare_check(op.check, _for_write(write_context).permissions) if changes else op.check)
     if op.session is None:
         raise _InvalidOperation("unknown operation type")
     if op.session.verb != "delete":
@@ -113,10 +113,10 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
     return TxnOp(session=op.session)
 
 
-def _write_permissions(write_context: _WriteContext | None) -> WritePermissions:
+def _for_write(write_context: _WriteContext | None) -> _WriteContext:
     if write_context is None:
         raise _InvalidOperation(_READ_ONLY)
-    return write_context.permissions
+    return write_context
 
 
 def _validate_key_operation(store: Store, op: TxnKVOp, authorizer: Authorizer, leader: LeaderContext | None) -> None:
@@ -149,8 +149,9 @@ def _prepare_service_read(op: TxnServiceOp) -> TxnServiceOp:
 
 
 def _prepare_service(
-    store: Store, op: TxnServiceOp, authorizer: Authorizer, permissions: WritePermissions
+    store: Store, op: TxnServiceOp, authorizer: Authorizer, write_context: _WriteContext
 ) -> TxnServiceOp:
+    leader, permissions = write_context
     refuse_peer("apply", op.service.peer_name)
     service = prepare_service(op.service)
     if op.verb in _DELETIONS:
@@ -158,7 +159,7 @@ def _prepare_service(
         permissions.require_stored_service(op.node, service.id)
     else:
         permissions.require_service(op.node, service)
-        envoy_customizations.require_in_catalog(store, authorizer, op.node, service)
+        envoy_customizations.require_in_catalog(store, leader, authorizer, op.node, service)
     return msgspec.structs.replace(op, service=service)
 
 

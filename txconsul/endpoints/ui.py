@@ -373,17 +373,16 @@ def behind_gateway(infos: Iterable[ServiceInfo], datacenter: str, domains: Seque
 @read("Internal.GatewayIntentions", ServiceSpecificRequest, _catalog_and_entry_keys)
 def gateway_intentions(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
-) -> tuple[int, list[Intention]]:
+) -> long_reads.Rows[list[Intention]]:
     """The intentions for connections to the services behind a gateway."""
     authorizer.require("read", "service", request.service_name)
     names = dict.fromkeys([row.service.name for row in store.tables.gateways.rows(request.service_name)])
-    # wildcard intentions are found for each service
-    intentions = {
-        (str(intention), intention.id): intention
-        for name in names
-        for intention in store.intentions.for_destination(name)
-    }
-    return _catalog_and_entry_index(store), readable_intentions(intentions.values(), authorizer)
+    index, intentions = _catalog_and_entry_index(store), dict[tuple[str, str], Intention]()
+    for name in names:  # wildcard intentions are found for each service
+        readable = readable_intentions(store.intentions.for_destination(name), authorizer)
+        intentions |= {(str(intention), intention.id): intention for intention in readable}
+        yield
+    return index, [*intentions.values()]
 
 
 @read("Internal.ExportedServicesForPeer", DCSpecificRequest, lambda request: (table("peering"), *EXPORTED))

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from txconsul.records.acl import objects as acl
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.health import CRITICAL, HealthCheck
@@ -57,6 +58,25 @@ def proposed_entries(leader: LeaderContext, entry: ConfigEntry) -> list[ConfigEn
         if isinstance(command, ConfigEntryRequest)
         and (command.entry.KIND, command.entry.entry_name.lower()) == (entry.KIND, entry.entry_name.lower())
     ]
+
+
+def proposed_services(writes: Iterable[object], node: str, id: str) -> Iterator[NodeService | None]:
+    """Yield the versions that commands give to an instance; None for a deletion. The names are in lower case."""
+    for write in writes:
+        match write:
+            case RegisterRequest(service=NodeService() as new) | TxnServiceOp(verb="set" | "cas", service=new):
+                if (write.node.lower(), new.id.lower()) == (node, id):
+                    yield new
+            case TxnServiceOp(verb="delete" | "delete-cas"):
+                if (write.node.lower(), write.service.id.lower()) == (node, id):
+                    yield None
+            case DeregisterRequest() if write.node.lower() == node:
+                if write.service_id.lower() == id or not (write.service_id or write.check_id):
+                    yield None
+            case TxnNodeOp(verb="delete" | "delete-cas") if write.node.node.lower() == node:
+                yield None
+            case TxnRequest():
+                yield from proposed_services((op.node or op.service for op in write.ops or ()), node, id)
 
 
 def may_begin_lock_delay(store: Store, leader: LeaderContext, wanted: DirEntry) -> bool:

@@ -93,8 +93,7 @@ def set_policy(
             raise InvalidRequest(f"Changing the Rules for {suffix}")
     if existing is None or policy.rules != existing.rules:
         _refuse_ignored_restrictions(policy.rules, read_rules(policy.rules), authorizer.default)
-    if not policy.id:
-        policy = replace(policy, id=leader.fresh_id(lambda id: acl.policy(id)[1] is not None))
+    policy = replace(policy, id=existing.id if existing else leader.fresh_id(lambda id: acl.policy(id)[1] is not None))
     return ACLPolicyBatchSetRequest(policies=(replace(policy, hash=policy_hash(policy)),))
 
 
@@ -120,9 +119,8 @@ def set_role(
     if not is_role(role.name):
         raise InvalidRequest("Invalid Role: invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
     acl = store.acl_policies
-    _find_existing("Role", role, acl.role, acl.role_by_name, leader)
+    existing = _find_existing("Role", role, acl.role, acl.role_by_name, leader)
     policies = resolve_links(role.policies, "policy", store.acl_policies.policy_by_name)
     role = normalize_role(replace(role, policies=policies))
-    if not role.id:
-        role = replace(role, id=leader.fresh_id(lambda id: acl.role(id)[1] is not None))
+    role = replace(role, id=existing.id if existing else leader.fresh_id(lambda id: acl.role(id)[1] is not None))
     return ACLRoleBatchSetRequest(roles=(replace(role, hash=role_hash(role)),))

@@ -16,7 +16,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.codec.gomsgpack import encode_new_spec
+from txconsul.codec.gomsgpack import BadMessage, decode, encode_new_spec
 from txconsul.door.agent_context import EventBuffer, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
@@ -122,6 +122,11 @@ def event_fire(
 ) -> ReadResponse[EventFireResponse]:
     """Send an event to all agents of the datacenter."""
     authorizer.require("write", "event", request.name)
+    if request.payload:  # agents use the name in the payload
+        try:
+            authorizer.require("write", "event", decode(EventPayload, request.payload).name)
+        except BadMessage as error:
+            raise InvalidRequest(f"Invalid event: {error}") from None
     _broadcast(server, request)
     return server.read_response(0, EventFireResponse())
 

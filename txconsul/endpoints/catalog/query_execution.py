@@ -288,7 +288,7 @@ def _sort_by_distance(
 
 def failover_targets(service: ServiceQuery, others: list[str], here: str) -> list[QueryFailoverTarget]:
     """
-    The failover targets in their order: the nearest datacenters, then those that the query names.
+    The failover targets in their order: the nearest datacenters, then those that the query names, each once.
 
     @param others: all other datacenters, the nearest first. Names that are not among them are skipped.
     @param here: this datacenter, which may be named after the first place.
@@ -298,7 +298,7 @@ def failover_targets(service: ServiceQuery, others: list[str], here: str) -> lis
     targets = [QueryFailoverTarget(datacenter=name) for name in nearest]
     named = [QueryFailoverTarget(datacenter=name) for name in failover.datacenters or ()] or failover.targets or ()
     known = {*others, here} if failover.skip_local_datacenter else {*others}
-    for target in named:
+    for target in dict.fromkeys(named):
         if target.datacenter:
             if target.datacenter not in known:
                 _log.debug("the datacenter {name} is not known", name=target.datacenter)

@@ -133,7 +133,7 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
         permissions.require_node_update(node)
     if service is not None:
         permissions.require_service(request.node, service)
-        envoy_customizations.require_in_catalog(store, authorizer, request.node, service)
+        envoy_customizations.require_in_catalog(store, leader, authorizer, request.node, service)
     for check in checks:
         _validate_check(store, request.node, service, check)
         permissions.require_check(check)

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from txconsul.connect.envoy_variables import is_harmless, is_harmless_json
 from txconsul.door.authorizer import Authorizer
 from txconsul.endpoints.mesh.central_config import merge_service
+from txconsul.endpoints.unapplied_writes import proposed_services
 from txconsul.errors import PermissionDenied
 from txconsul.records.catalog.services import AccessLogsConfig, EnvoyExtension, NodeService
 from txconsul.records.config_entry.base import ConfigEntry
@@ -27,6 +28,7 @@ from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitter
 from txconsul.records.weak_decode import unwrap_block
 
 if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
     from txconsul.state.store import Store
 
 #: The name of a setting, what it applies to, and its value.
@@ -148,12 +150,15 @@ def _without_version_constraints(service: NodeService) -> NodeService:
     return replace(service, proxy=replace(service.proxy, envoy_extensions=tuple(extensions) or None))
 
 
-def require_in_catalog(store: Store, authorizer: Authorizer, node: str, service: NodeService) -> None:
+def require_in_catalog(
+    store: Store, leader: LeaderContext, authorizer: Authorizer, node: str, service: NodeService
+) -> None:
     """Like L{require_for_changes}. The stored service counts, and what an agent merges from config entries."""
     if any(of_service(service)):
         merged = merge_service(without_customizations(service), store.config_entries.get)
-        stored = store.catalog.service(node, service.id)
-        require_for_service(authorizer, service, [stored, merged, _without_version_constraints(merged)])
+        proposed = proposed_services(leader.unapplied() or (), node.lower(), service.id.lower())
+        for stored in (store.catalog.service(node, service.id), *proposed):
+            require_for_service(authorizer, service, [stored, merged, _without_version_constraints(merged)])
 
 
 def require_for_service(authorizer: Authorizer, service: NodeService, earlier: Iterable[NodeService | None]) -> None:

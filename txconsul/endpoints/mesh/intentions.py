@@ -57,6 +57,8 @@ if TYPE_CHECKING:
 KIND = ServiceIntentionsConfigEntry.KIND
 #: The source in the context of the read that authorizes a connection.
 AUTHORIZE_SOURCE = "authorize"
+#: A request is refused if its names have matched more intentions than this, and further names follow.
+MATCHES_MAX = 50_000
 _CONSUL = "consul"
 _DESCRIPTION_BYTES_MAX = 512
 _ENTERPRISE = "Namespaces is a Consul Enterprise feature"
@@ -376,7 +378,9 @@ def _match_watch_keys(request: IntentionQueryRequest) -> list[Key]:
     absent=lambda matches: not any(matches),
     cached_as=CachedType("intention-match"),
 )
-def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) -> tuple[int, list[list[Intention]]]:
+def match(
+    store: Store, request: IntentionQueryRequest, authorizer: Authorizer
+) -> long_reads.Rows[list[list[Intention]]]:
     """The intentions for each of some services, as source or as destination, by precedence."""
     query = request.match or IntentionQueryMatch()
     entries = query.entries or ()
@@ -387,7 +391,16 @@ def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) 
     if query.type not in ("source", "destination"):
         raise InvalidRequest(f"invalid intention match type: {query.type}")
     about = store.intentions.for_source if query.type == "source" else store.intentions.for_destination
-    return store.config_entries.index, [about(entry.name) for entry in entries]
+    index, count, matches = store.config_entries.index, 0, list[list[Intention]]()
+    for entry in entries:
+        if count > MATCHES_MAX:
+            raise BadRequest(f"The names match more than {MATCHES_MAX} intentions. Ask for fewer names at once")
+        if matches:
+            yield
+        found = about(entry.name)
+        count += len(found)
+        matches.append(found if entry.name else readable_intentions(found, authorizer))
+    return index, matches
 
 
 def allows_by_default(server: DoorContext, authorizer: Authorizer) -> bool:
