@@ -26,8 +26,6 @@ DEADLINE_SECONDS = 60.0
 #: Connections that an agent accepts from one client: more than any benchmark opens.
 CONNECTIONS = 16_000
 HTTP_PORT, DNS_PORT = 8500, 8600
-#: The environment of agents and commands: the code of this checkout, no CLI settings, and no update check of Consul.
-ENVIRONMENT = {**child_environment(), "PYTHONPATH": str(ROOT), "CHECKPOINT_DISABLE": "1"}
 #: Runs an agent under cProfile. That slows it down, so compare only shares of the time.
 PROFILED = """
 import cProfile, sys
@@ -52,6 +50,18 @@ def address(number: int) -> str:
 def program_command(program: str) -> list[str]:
     """The command that runs C{program}, a name or a path; for an empty string, the txconsul of this checkout."""
     return [os.path.abspath(shutil.which(program) or program)] if program else [sys.executable, "-m", "txconsul"]
+
+
+def program_environment(program: str) -> dict[str, str]:
+    """
+    Return the environment for L{program_command}, without CLI settings and without Consul's update check.
+
+    Only this checkout, the empty string, gets a C{PYTHONPATH}. With it, another release would run this checkout's code.
+    """
+    variables = {**child_environment(), "PYTHONPATH": str(ROOT), "CHECKPOINT_DISABLE": "1"}
+    if program:
+        del variables["PYTHONPATH"]
+    return variables
 
 
 def cpu_seconds(pid: int) -> float:
@@ -101,7 +111,7 @@ class Worker(Process):
     def __init__(self, module: str, *arguments: str) -> None:
         command = [sys.executable, "-m", f"benchmarks.{module}", *arguments]
         self.process = subprocess.Popen(
-            command, cwd=ROOT, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+            command, cwd=ROOT, env=program_environment(""), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
 
     def send(self, *words: object) -> None:
@@ -124,6 +134,9 @@ class Agent(Process):
         @param profile: the path of a profile that the agent writes when it stops.
         @param program: see L{program_command}.
         """
+        if profile and program:
+            raise SystemExit(f"only this checkout can be profiled, not {program}")
+        self.program = program
         self.host = host
         self.url = f"http://{host}:{HTTP_PORT}"
         self.profile = profile
@@ -139,7 +152,9 @@ class Agent(Process):
 
     def start(self) -> None:
         """Start the process, with the data of earlier runs."""
-        self.process = subprocess.Popen(self._command, cwd=self.directory, env=ENVIRONMENT, stdout=subprocess.DEVNULL)
+        self.process = subprocess.Popen(
+            self._command, cwd=self.directory, env=program_environment(self.program), stdout=subprocess.DEVNULL
+        )
 
     def wait_until_writable(self) -> None:
         """Return when the agent has accepted a write of the key C{bench/1}."""

@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from importlib.util import find_spec
 from statistics import median
 
-from benchmarks.agents import ENVIRONMENT, Server
+from benchmarks.agents import Server, program_environment
 from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 
 BLOCKING, PY_CONSUL = "`BlockingClient`", "py-consul"
@@ -30,7 +30,7 @@ PROGRAMS = {
 def milliseconds(code: str, variables: Mapping[str, str]) -> float:
     """Run code in a new process, and return its time without the start of Python."""
     timed = f"import time; started = time.perf_counter(); {code}; print(time.perf_counter() - started)"
-    output = subprocess.check_output([sys.executable, "-c", timed], env={**ENVIRONMENT, **variables})
+    output = subprocess.check_output([sys.executable, "-c", timed], env={**program_environment(""), **variables})
     return float(output) * 1000
 
 

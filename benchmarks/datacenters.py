@@ -27,7 +27,6 @@ from typing import Any, NamedTuple
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
-from benchmarks.agents import program_command
 from benchmarks.federation import (
     FAILOVER_ADDRESSES,
     FAILOVER_NAME,
@@ -343,7 +342,7 @@ def main() -> int:
     if reason := skip_reason():
         sys.exit(reason)
     with Site() as site:
-        federation = Federation(site, program_command(options.program))
+        federation = Federation(site, options.program)
         try:
             federation.start()
             scenario = Scenario(federation)

@@ -17,7 +17,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from statistics import median
 
-from benchmarks.agents import ENVIRONMENT
+from benchmarks.agents import program_environment
 from benchmarks.report import print_header, print_row
 from txconsul.system.ports import PortReservation
 from txconsul.testing import ClusterError
@@ -38,7 +38,7 @@ def _try_write(port: int) -> bool:
 
 
 def seconds_to_write(program: str, variables: Mapping[str, str]) -> float:
-    """Start an agent, write a key, and stop the agent. @param variables: environment variables."""
+    """Start an agent, write a key, and stop the agent. @param variables: its whole environment."""
     with ExitStack() as stack:
         ports = [stack.enter_context(closing(PortReservation(HOST))).number for _ in PORTS]
     flags = [f"-{name}-port={port}" for name, port in zip(PORTS, ports, strict=True)]
@@ -47,7 +47,7 @@ def seconds_to_write(program: str, variables: Mapping[str, str]) -> float:
     started = time.monotonic()
     process = subprocess.Popen(
         [program, "agent", "-dev", f"-bind={HOST}", f"-client={HOST}", *flags],
-        env={**ENVIRONMENT, **variables},
+        env=variables,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
     )
@@ -67,13 +67,13 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--consul", help="Consul's program, to compare with")
     options = parser.parse_args(arguments)
     txconsul = str(Path(sys.executable).parent / "txconsul")
-    keep_loaded = {"TXCONSUL_KEEP_LOADED": "30"}
+    keep_loaded = program_environment("") | {"TXCONSUL_KEEP_LOADED": "30"}
     programs: dict[str, tuple[str, dict[str, str]]] = {
-        "txconsul": (txconsul, {}),
+        "txconsul": (txconsul, program_environment("")),
         "txconsul with `TXCONSUL_KEEP_LOADED`": (txconsul, keep_loaded),
     }
     if options.consul:
-        programs["Consul"] = (options.consul, {})
+        programs["Consul"] = (options.consul, program_environment(options.consul))
     seconds_to_write(txconsul, keep_loaded)  # starts the process that stays loaded
     times: dict[str, list[float]] = {name: [] for name in programs}
     for _ in range(options.times):

@@ -38,7 +38,7 @@ from contextlib import ExitStack, redirect_stdout
 from functools import partial
 from pathlib import Path
 
-from benchmarks.agents import ROOT, program_command
+from benchmarks.agents import ROOT, program_command, program_environment
 from benchmarks.endurance_clients import SteadyClients
 from benchmarks.endurance_programs import Programs
 from benchmarks.endurance_samples import SAMPLES_FILE, evaluate, print_garbage
@@ -52,7 +52,7 @@ from benchmarks.production import (
     start_mesh,
 )
 from benchmarks.production_clients import Outages, fill_catalog
-from benchmarks.secured import Datacenter, SecuredAgent, empty_datacenter, program_environment, wait_for
+from benchmarks.secured import Datacenter, SecuredAgent, empty_datacenter, wait_for
 
 #: With the default sizes, the caches would still fill in the last quarter, and the median of a data directory would
 #: depend on whether the log has one segment or two.

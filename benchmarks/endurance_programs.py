@@ -12,8 +12,8 @@ from urllib.request import urlopen
 
 import requests
 
-from benchmarks.agents import ROOT, address, memory_mb, program_command
-from benchmarks.secured import HTTPS_PORT, Datacenter, SecuredAgent, program_environment, wait_for
+from benchmarks.agents import ROOT, address, memory_mb, program_command, program_environment
+from benchmarks.secured import HTTPS_PORT, Datacenter, SecuredAgent, wait_for
 from txconsul.client import Client
 from txconsul.client.web.requests import ConsulAdapter
 

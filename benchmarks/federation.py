@@ -14,14 +14,14 @@ import os
 import signal
 import socket
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 from twisted.names import dns
 
-from benchmarks.agents import DNS_PORT
+from benchmarks.agents import DNS_PORT, program_command, program_environment
 from benchmarks.secured import GRPC_TLS_PORT, READ_CATALOG, RequestFailed, wait_for
 from benchmarks.slow_link import SlowLink
 from tests.mesh.harness import Application
@@ -103,9 +103,9 @@ class Federation:
     @ivar servers: by datacenter, like C{clients} and C{local_tokens}.
     """
 
-    def __init__(self, site: Site, program: Sequence[str]) -> None:
+    def __init__(self, site: Site, program: str) -> None:
         self._site = site
-        self._program = program
+        self._program, self._env = program_command(program), program_environment(program)
         self._gossip_key = base64.b64encode(os.urandom(32)).decode()
         self._ports = count(20000)
         self._processes: list[tuple[str, Process]] = []
@@ -168,7 +168,9 @@ class Federation:
             f"-sidecar-for {name} -token {token} -admin-bind 127.0.0.1:{admin_port} -http-addr unix://{client.socket}"
         )
         flags += f" -grpc-addr https://{client.address}:{GRPC_TLS_PORT} -grpc-ca-file consul-agent-ca.pem"
-        command = client.namespace.start(*self._program, "connect", "envoy", "-bootstrap", *flags.split())
+        command = client.namespace.start(
+            *self._program, "connect", "envoy", "-bootstrap", *flags.split(), env=self._env
+        )
         if command.wait():
             raise RequestFailed(command.output)
         bootstrap = self._site.directory / f"envoy-{application.name}.json"
@@ -238,7 +240,9 @@ class Federation:
             "acl": {"enabled": True, "default_policy": "deny", "enable_token_replication": True, "tokens": tokens},
         }
         name = f"{datacenter}-{name}"
-        agent = Agent(namespace, name, address, server=server, datacenter=datacenter, program=self._program, **keys)
+        agent = Agent(
+            namespace, name, address, server=server, datacenter=datacenter, program=self._program, env=self._env, **keys
+        )
         self._processes.append((name, agent.process))
         return agent
 

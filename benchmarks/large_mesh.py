@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from benchmarks.agents import DEADLINE_SECONDS, ENVIRONMENT, Agent, Server, address
+from benchmarks.agents import DEADLINE_SECONDS, Agent, Server, address
 from benchmarks.report import print_header, print_profile, print_row
 from benchmarks.xds_streams import GRPC_PORT, Stream
 from txconsul.xds.envoy_protobuf import encode_message
@@ -140,8 +140,6 @@ def main() -> None:
     parser.add_argument("--program", default="", help="such as the path of Consul")
     parser.add_argument("--profile", type=os.path.abspath, metavar="FILE", help="for the client agent's profile")
     options = parser.parse_args()
-    if options.program:  # another release must not import the code of this checkout
-        del ENVIRONMENT["PYTHONPATH"]
     with ExitStack() as stack:
         server = Server(program=options.program)
         stack.callback(server.stop)

@@ -4,8 +4,8 @@ What a large LAN pool costs three servers and a client agent, with encrypted gos
     python -m benchmarks.large_pool [--program PATH] [--members 5000] [--only joins,client,idle,failure,restarts]
                                     [--join one|all] [--rates 1,2,...] [--seconds 8]
 
-The other members are stand-ins (large_pool_members.py). A release of txconsul must be in a virtual environment, and
-ignore PYTHONPATH. Idle figures leave out the members' RPC calls, and the rare periodic push/pulls.
+The other members are stand-ins (large_pool_members.py). A release of txconsul must be in a virtual environment.
+Idle figures leave out the members' RPC calls, and the rare periodic push/pulls.
 
 The step "restarts" bisects the rates. Queues can hide an overload for a while. So a rate is sustained only if no join
 fails, and the servers need at most a tenth of --seconds longer to catch up than after a single restart. It can thus be
@@ -49,9 +49,9 @@ class TimedServer(Agent, TimedAgent):
     def start(self) -> None:
         self._result = Path(self.directory, "longest")
         program, flags = self._command[0], self._command[self._command.index("agent") + 1 :]
-        python = [program] if program == sys.executable else [str(Path(program).resolve().with_name("python")), "-E"]
+        python = str(Path(program).resolve().with_name("python")) if self.program else sys.executable
         code = f"import sys; sys.path += [{str(ROOT)!r}]; from benchmarks.timed_agent import main; main(*sys.argv[1:])"
-        self._command = [*python, "-c", code, str(self._result), *flags]
+        self._command = [python, "-c", code, str(self._result), *flags]
         super().start()
 
 

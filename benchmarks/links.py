@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from benchmarks.agents import program_command
+from benchmarks.agents import program_command, program_environment
 from benchmarks.federation import call
 from benchmarks.load import PUT_SCRIPT
 from benchmarks.report import print_header, print_row
@@ -44,7 +44,7 @@ def seconds_until(condition: Callable[[], object]) -> float:
 class TwoEnds:
     """The link and its agents. Each end may run another program."""
 
-    def __init__(self, site: Site, programs: Sequence[Sequence[str]]) -> None:
+    def __init__(self, site: Site, programs: Sequence[str]) -> None:
         self.site = site
         self._programs = dict(zip((NEAR, FAR), programs, strict=True))
         self._namespaces = {NEAR: Namespace(site), FAR: Namespace(site)}
@@ -69,7 +69,8 @@ class TwoEnds:
             "addresses": {"http": f"unix://{self.site.directory / name}.sock {address}", "grpc_tls": address},
             "ports": {"dns": -1, "grpc": -1, "grpc_tls": 8503},
         }
-        agent = Agent(namespace, name, address, server=server, program=self._programs[end], **keys)
+        command, env = program_command(self._programs[end]), program_environment(self._programs[end])
+        agent = Agent(namespace, name, address, server=server, program=command, env=env, **keys)
         if joins is None:
             seconds_until(lambda: call(agent, "PUT", "kv/first", 1))
         return agent
@@ -159,7 +160,7 @@ def measure(work: Callable[[TwoEnds], str], program: str) -> str:
     near, comma, far = program.partition(",")
     with Site() as site:
         try:
-            return work(TwoEnds(site, [program_command(near), program_command(far if comma else near)]))
+            return work(TwoEnds(site, [near, far if comma else near]))
         except TooSlow:
             return f"over {LIMIT_SECONDS:.0f} s"
 

@@ -30,7 +30,7 @@ from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from benchmarks.agents import program_command
+from benchmarks.agents import program_command, program_environment
 from benchmarks.production_clients import DB_PORT, UPSTREAM_PORT, Clients, Outages, fill_catalog, mesh_status
 from benchmarks.production_flood import DEFAULT_RATE, Flood
 from benchmarks.secured import (
@@ -38,7 +38,6 @@ from benchmarks.secured import (
     HTTPS_PORT,
     Datacenter,
     SecuredAgent,
-    program_environment,
     secured_datacenter,
     wait_for,
 )

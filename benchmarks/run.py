@@ -28,7 +28,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.agents import ENVIRONMENT, ROOT, program_command
+from benchmarks.agents import ROOT, program_command, program_environment
 from benchmarks.report import ABOVE_LIMIT, format_header, format_row, format_spread
 from txconsul import __version__
 
@@ -141,7 +141,9 @@ def describe_machine(consul: str) -> str:
     memory_gb = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     programs = [f"txconsul {__version__}"]
     if consul:
-        programs.append(subprocess.check_output([consul, "version"], env=ENVIRONMENT, text=True).partition("\n")[0])
+        programs.append(
+            subprocess.check_output([consul, "version"], env=program_environment(consul), text=True).partition("\n")[0]
+        )
     cells = {
         "date": time.strftime("%Y-%m-%d"),
         "machine": f"{os.cpu_count()} cores, {processor[1] if processor else platform.machine()}, {memory_gb:.0f} GB",
@@ -167,7 +169,7 @@ def run_module(words: list[str], path: Path, timeout: float) -> str:
         process = subprocess.Popen(
             [sys.executable, "-m", *words],
             cwd=ROOT,
-            env={**ENVIRONMENT, "TMPDIR": directory, "PYTHONUTF8": "1"},
+            env={**program_environment(""), "TMPDIR": directory, "PYTHONUTF8": "1"},
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=log,

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
-from benchmarks.agents import DEADLINE_SECONDS, ENVIRONMENT, HTTP_PORT, Process, address, program_command
+from benchmarks.agents import DEADLINE_SECONDS, HTTP_PORT, Process, address, program_command, program_environment
 
 HTTPS_PORT, GRPC_TLS_PORT = 8501, 8503
 READ_CATALOG = 'node_prefix "" { policy = "read" }\nservice_prefix "" { policy = "read" }\n'
@@ -41,11 +41,6 @@ def wait_for(condition: Callable[[], T], what: str, seconds: float = DEADLINE_SE
             last_error = f"; the last error was {error}"
         time.sleep(0.2)
     raise TimeoutError(f"waited {seconds:g} s for {what}{last_error or ''}")
-
-
-def program_environment(program: str) -> dict[str, str]:
-    """Return the environment for L{program_command}. An installed program must not import the code of this checkout."""
-    return {name: value for name, value in ENVIRONMENT.items() if name != "PYTHONPATH" or not program}
 
 
 class Connection:

@@ -20,7 +20,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-from benchmarks.agents import ENVIRONMENT, ROOT, Process
+from benchmarks.agents import ROOT, Process, program_environment
 
 #: CPU time between two samples.
 SAMPLE_SECONDS = 0.002
@@ -38,7 +38,7 @@ class TimedAgent(Process):
         self.log, self._result, file = (directory / f"{name}.{suffix}" for suffix in ("log", "longest", "json"))
         file.write_text(json.dumps({**settings, "client_addr": self.host, "data_dir": str(directory / name)}))
         command = [sys.executable, "-m", "benchmarks.timed_agent", str(self._result), f"-config-file={file}"]
-        environment = {**ENVIRONMENT, "TXCONSUL_BENCH_STACKS": "1" if stacks else ""}
+        environment = {**program_environment(""), "TXCONSUL_BENCH_STACKS": "1" if stacks else ""}
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, cwd=ROOT, env=environment)
 

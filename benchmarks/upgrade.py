@@ -3,8 +3,8 @@ A secured federation is upgraded: does it cost more meanwhile, lose a write, res
 
     python -m benchmarks.upgrade --old PROGRAM [--secondary-first] [--costs-only] [--logs DIRECTORY]
 
-PROGRAM runs the older release, and must ignore PYTHONPATH, which names this checkout. Two datacenters have three
-servers and a client agent each, with TLS, encrypted gossip, ACLs with token replication, and the mesh's CA.
+PROGRAM runs the older release. Two datacenters have three servers and a client agent each, with TLS, encrypted
+gossip, ACLs with token replication, and the mesh's CA.
 
 A first upgrade counts bytes and CPU time after each step, and needs C{ss}. For this one, PROGRAM may be Consul.
 
@@ -36,7 +36,7 @@ from typing import Any
 from cryptography import x509
 from twisted.names import dns
 
-from benchmarks.agents import DNS_PORT, ENVIRONMENT, address, program_command
+from benchmarks.agents import DNS_PORT, address, program_command, program_environment
 from benchmarks.secured import (
     HTTPS_PORT,
     READ_CATALOG,
@@ -191,7 +191,7 @@ class Federation:
         if is_consul:
             source = agent.data_directory.rename(agent.data_directory.with_suffix(".consul"))
             command = [*program_command(program), "migrate", "copy", str(source), str(agent.data_directory)]
-            subprocess.check_output(command, env=ENVIRONMENT)
+            subprocess.check_output(command, env=program_environment(program))
         agent.program = program
         agent.start()
         self._wait_until_serving(agent)
@@ -468,7 +468,8 @@ def main() -> int:
     parser.add_argument("--logs", type=Path, help="copy the logs of all agents to this directory")
     arguments = parser.parse_args()
     versions = [
-        subprocess.check_output([*program_command(one), "version"], env=ENVIRONMENT) for one in (arguments.old, "")
+        subprocess.check_output([*program_command(one), "version"], env=program_environment(one))
+        for one in (arguments.old, "")
     ]
     if versions[0] == versions[1]:
         parser.error(f"{arguments.old} has the version of this checkout")

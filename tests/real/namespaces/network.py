@@ -12,7 +12,7 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
@@ -55,9 +55,14 @@ class Site(ExitStack):
         super().__init__()
         self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="txc-")))
 
-    def start(self, *arguments: str, network: str = "") -> Process:
-        """Start a program in the directory. @param network: see L{Process}."""
-        process = Process(arguments, cwd=str(self.directory), env=environment(), network=network)
+    def start(self, *arguments: str, network: str = "", env: Mapping[str, str] | None = None) -> Process:
+        """
+        Start a program in the directory.
+
+        @param network: see L{Process}.
+        @param env: its whole environment; by default, that of the tested txconsul.
+        """
+        process = Process(arguments, cwd=str(self.directory), env=env or environment(), network=network)
         self.callback(process.kill)
         return process
 
@@ -95,11 +100,11 @@ class Namespace:
         assert ended.returncode == 0, f"{script}: {ended.stderr}"
         return ended.stdout
 
-    def start(self, *arguments: str) -> Process:
-        """Start a program inside."""
+    def start(self, *arguments: str, env: Mapping[str, str] | None = None) -> Process:
+        """Start a program inside. @param env: see L{Site.start}."""
         if arguments[: len(COMMAND)] == COMMAND:
-            return self.site.start(*arguments, network=self.path)
-        return self.site.start(*self._enter, *_ENDS_WITH_PARENT, *arguments)
+            return self.site.start(*arguments, network=self.path, env=env)
+        return self.site.start(*self._enter, *_ENDS_WITH_PARENT, *arguments, env=env)
 
     def add_neighbour(self, interface: str, address: str) -> Namespace:
         """
@@ -126,6 +131,7 @@ class Agent:
         server: bool,
         datacenter: str = "dc1",
         program: Sequence[str] = COMMAND,
+        env: Mapping[str, str] | None = None,
         **keys: object,
     ) -> None:
         """@param keys: more of its configuration."""
@@ -134,7 +140,7 @@ class Agent:
         self.namespace = namespace
         self.address = address
         self.socket = str(site.directory / f"{name}.sock")
-        self._program = program
+        self._program, self._env = program, env
         self._configuration = {
             "node_name": name,
             "datacenter": datacenter,
@@ -155,7 +161,7 @@ class Agent:
         """Start a new process. @param changes: of the configuration."""
         self._configuration |= changes
         (self.namespace.site.directory / f"{self.name}.json").write_text(json.dumps(self._configuration))
-        self.process = self.namespace.start(*self._program, "agent", "-config-file", f"{self.name}.json")
+        self.process = self.namespace.start(*self._program, "agent", "-config-file", f"{self.name}.json", env=self._env)
 
     def request(self, method: str, path: str, body: str | None = None) -> Answer:
         """Send a request to C{/v1/PATH}."""
