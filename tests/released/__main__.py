@@ -12,7 +12,7 @@ from twisted.trial.reporter import TextReporter
 
 from tests.real.process import ProcessTestCase, until
 from tests.released import additions
-from tests.released.agents import SECURED_HOSTS, PlainServer, SecuredAgents
+from tests.released.agents import SECURED_HOSTS, FederatedServer, PlainServer, SecuredAgents
 from tests.released.offered import record_names
 from tests.released.releases import DATA, pack, read_requests, releases, unpack, write_requests
 from tests.released.responses import with_response
@@ -76,6 +76,40 @@ class Recording(ProcessTestCase):
             self.stopped(process)
         pack(self.data, self.folder / "secured.tar.gz")
 
+    def federated(self) -> None:
+        """Promote a secondary, and let the old primary return as its secondary."""
+        first, second = FederatedServer(self, "dc1"), FederatedServer(self, "dc2")
+        first.start(primary="dc1")
+        second.start(primary="dc1")
+        first.replicate_to(second, "before-promotion")
+        first.stop()
+        second.stop()
+
+        second.start(primary="dc2")
+        promotions = until(lambda: second.promotions("dc2"), lambda: "dc2 is not promoted")
+        self.assertEqual(len(promotions), 2, "the list must have the origin of dc1 and one promotion")
+        self.register_without_token(second)
+        first.start(primary="dc2")
+        second.replicate_to(first, "after-promotion")
+        self.comes(lambda: first.promotions("dc2"), promotions)
+        first.stop()
+        second.stop()
+        stored = [path for kind in ("services", "checks") for path in self.data.glob(f"dc2/{kind}/*") if path.is_file()]
+        self.assertEqual(["DefaultToken" in json.loads(path.read_bytes()) for path in stored], [True, True])
+        (self.data / "promotions.json").write_text(json.dumps(promotions) + "\n")
+        pack(self.data, self.folder / "federated.tar.gz")
+
+    def register_without_token(self, server: FederatedServer) -> None:
+        """Register a service and a check of the node with a default token that the agent forgets when it stops."""
+        identities = {
+            "ServiceIdentities": [{"ServiceName": "tokenless"}],
+            "NodeIdentities": [{"NodeName": "server", "Datacenter": "dc2"}],
+        }
+        token = server.expect("PUT", "/v1/acl/token", body=identities).json()["SecretID"]
+        server.expect("PUT", "/v1/agent/token/default", body={"Token": token})
+        server.expect("PUT", "/v1/agent/service/register", body={"Name": "tokenless"}, token="")
+        server.expect("PUT", "/v1/agent/check/register", body={"Name": "tokenless", "TTL": "876000h"}, token="")
+
 
 def main() -> None:
     """Record the release. If a step fails, nothing is changed."""
@@ -85,7 +119,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         folder, result = Path(directory, "release"), TextReporter()
         folder.mkdir()
-        for step in ("plain", "secured"):
+        for step in ("plain", "secured", "federated"):
             Recording(step, folder).run(result)
         if not result.wasSuccessful():
             result.done()

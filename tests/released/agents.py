@@ -6,8 +6,10 @@ import json
 import re
 import socket
 import subprocess
+from collections.abc import Callable
 from typing import Any
 
+from tests.cli.invoking import invoke
 from tests.real.process import (
     COMMAND,
     DEADLINE_SECONDS,
@@ -21,8 +23,11 @@ from tests.real.process import (
     fetch,
     until,
 )
+from txconsul.state.descent import primary_identity_key
 
 SECURED_HOSTS = {"server": "127.0.28.20", "client": "127.0.28.21"}
+FEDERATED_HOSTS = {"dc1": "127.0.28.30", "dc2": "127.0.28.31"}
+_FEDERATED_TOKEN = "7b0c5d1e-3f52-4c86-9a17-5e2d8c4b6f02"
 #: The ports of the plain server. No recorded response has one of these numbers, and Linux assigns only higher ones.
 PORTS = {
     "http": 28500,
@@ -46,6 +51,24 @@ def _reserve(case: ProcessTestCase, host: str) -> None:
 def _fetch(host: str, port: int, token: str, method: str, path: str, body: object) -> Answer:
     text = body if body is None or isinstance(body, bytes) else json.dumps(body)
     return fetch(host, port, method, path, text, headers={"X-Consul-Token": token})
+
+
+def _expect(
+    access: Callable[[], tuple[str, int, str]],
+    processes: list[Process],
+    method: str,
+    path: str,
+    pattern: bytes,
+    body: object,
+) -> Answer:
+    last: list[Answer] = []
+
+    def matches() -> bool:
+        last[:] = [_fetch(*access(), method, path, body)]
+        return last[0].status == 200 and bool(re.search(pattern, last[0].body))
+
+    until(matches, lambda: "\n".join([*(one.output for one in processes), f"{method} {path}: {last}"]))
+    return last[0]
 
 
 def _command(case: ProcessTestCase, host: str, port: int, token: str, *words: str) -> str:
@@ -112,14 +135,67 @@ class SecuredAgents:
 
     def expect(self, name: str, method: str, path: str, pattern: bytes, body: object = None) -> None:
         """Repeat a request with the management token until it succeeds with a body that has the pattern."""
-        last: list[Answer] = []
-
-        def matches() -> bool:
-            last[:] = [_fetch(*self._access(name), method, path, body)]
-            return last[0].status == 200 and bool(re.search(pattern, last[0].body))
-
-        until(matches, lambda: "\n".join([*(one.output for one in self.processes), f"{method} {path}: {last}"]))
+        _expect(lambda: self._access(name), self.processes, method, path, pattern, body)
 
     def command(self, *words: str) -> str:
         """Run a command at the server with the management token, and return its output."""
         return _command(self._case, *self._access("server"), *words)
+
+
+class FederatedServer:
+    """The only server of C{dc1} or C{dc2}, with a folder of that name in the test's data directory. ACLs deny."""
+
+    def __init__(self, case: ProcessTestCase, datacenter: str) -> None:
+        self._case, self._datacenter = case, datacenter
+        self._access = FEDERATED_HOSTS[datacenter], 8500, _FEDERATED_TOKEN
+        _reserve(case, FEDERATED_HOSTS[datacenter])
+
+    def start(self, primary: str) -> None:
+        """Start the server without a default token, and wait until it leads."""
+        name, host = self._datacenter, FEDERATED_HOSTS[self._datacenter]
+        tokens = dict.fromkeys(("initial_management", "agent", "replication"), _FEDERATED_TOKEN)
+        configuration = {
+            "server": True,
+            "bootstrap_expect": 1,
+            "node_name": "server",
+            "datacenter": name,
+            "primary_datacenter": primary,
+            "bind_addr": host,
+            "client_addr": host,
+            "data_dir": str(self._case.data / name),
+            "retry_join_wan": [other for other in FEDERATED_HOSTS.values() if other != host],
+            "retry_interval_wan": "1s",
+            "server_rejoin_age_max": "876000h",
+            "connect": {"enabled": False},  # the signing certificate of a secondary would expire
+            "acl": {"enabled": True, "default_policy": "deny", "enable_token_replication": True, "tokens": tokens},
+        }
+        file = self._case.directory / f"{name}.json"
+        file.write_text(json.dumps(configuration))
+        self._process = self._case.run_agent("-config-file", str(file))
+        self._case.wait_until_it_serves(self._process)
+
+    def stop(self) -> None:
+        """Stop the server, and wait for its end."""
+        self._case.stopped(self._process)
+
+    def expect(
+        self, method: str, path: str, pattern: bytes = b"", body: object = None, token: str = _FEDERATED_TOKEN
+    ) -> Answer:
+        """Repeat a request until it succeeds with a body that has the pattern, and return the response."""
+        return _expect(lambda: (*self._access[:2], token), [self._process], method, path, pattern, body)
+
+    def replicate_to(self, secondary: FederatedServer, name: str) -> None:
+        """Create a policy and a token with this name, and wait until the secondary has copies of them."""
+        self.expect("PUT", "/v1/acl/policy", body={"Name": name})
+        self.expect("PUT", "/v1/acl/token", body={"Description": name})
+        for kind in ("policies", "tokens"):
+            secondary.expect("GET", f"/v1/acl/{kind}", f'"{name}"'.encode())
+
+    def promotions(self, primary: str) -> list[str]:
+        """Return the list of promotions that is stored for a primary. No route shows it, so this reads a snapshot."""
+        file = self._case.directory / "promotions.snap"
+        file.write_bytes(self.expect("GET", "/v1/snapshot").body)
+        for record in map(json.loads, invoke("snapshot", "decode", str(file)).out.splitlines()):
+            if record["Type"] == "SystemMetadata" and record["Data"]["Key"] == primary_identity_key(primary):
+                return json.loads(record["Data"]["Value"]).get("descent", [])
+        return []

@@ -6,6 +6,8 @@ The recorded releases. Each has a folder in C{data}, named by its version:
   - C{backup.snap}: a snapshot of it.
   - C{expected.json}: requests, with the release's responses. C{after_restore} is false for what no snapshot has.
   - C{secured.tar.gz}, since 0.3.0: the data directories of a secured server and of its client agent.
+  - C{federated.tar.gz}, since 0.10.0: the data directories of the promoted datacenter C{dc2} and of its secondary
+    C{dc1}, whose list of promotions is in C{promotions.json}. C{dc2} has a service and a check with a C{DefaultToken}.
 
 C{0.1.0-c158538} is of an earlier commit with the version 0.1.0. C{killed-0.1.0.tar.gz} is the data directory of a
 killed server, with its responses in C{answers.json}. C{stopped-0.9.0.tar.gz} has directories of servers that one
@@ -27,21 +29,22 @@ from typing import Any
 DATA = Path(__file__).parent / "data"
 
 
-def releases() -> list[Path]:
-    """Return the folders, the oldest first."""
+def releases(since: tuple[int, ...] = ()) -> list[Path]:
+    """Return the folders, the oldest first. @param since: the first release that is wanted."""
 
-    def order(folder: Path) -> tuple[list[int], bool]:
-        version, _, commit = folder.name.partition("-")
-        return [int(number) for number in re.findall(r"\d+", version)], not commit
+    def order(folder: Path) -> tuple[tuple[int, ...], bool]:
+        parts = re.split(r"[.-]", folder.name)
+        return tuple(map(int, parts[:3])), not parts[3:]
 
-    return sorted(DATA.glob("[0-9]*"), key=order)
+    folders = sorted(DATA.glob("[0-9]*"), key=order)
+    assert folders, "no release is recorded"
+    return [folder for folder in folders if order(folder)[0] >= since]
 
 
 def for_each(folders: list[Path]) -> Callable[[type], type]:
     """Return a decorator that gives a class one test for each folder and each method C{check_NAME(folder)}."""
 
     def decorate(case: type) -> type:
-        assert folders, "no release is recorded"
         for name in [name for name in vars(case) if name.startswith("check_")]:
             for folder in folders:
                 test = re.sub(r"\W", "_", f"test_{name.removeprefix('check_')}_{folder.name}")

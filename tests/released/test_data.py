@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.real.process import ProcessTestCase, until
-from tests.released.agents import SECURED_HOSTS, PlainServer, SecuredAgents
+from tests.released.agents import SECURED_HOSTS, FederatedServer, PlainServer, SecuredAgents
 from tests.released.releases import DATA, for_each, read_requests, releases, unpack
 from tests.released.responses import differences
 
@@ -47,7 +47,7 @@ class PlainDataTests(ProcessTestCase):
         until(lambda: not differences(server, requests), lambda: "\n".join(differences(server, requests)))
 
 
-@for_each([release for release in releases() if not release.name.startswith(("0.1.", "0.2."))])
+@for_each(releases(since=(0, 3, 0)))
 class SecuredDataTests(ProcessTestCase):
     """A secured server and its client agent."""
 
@@ -64,3 +64,39 @@ class SecuredDataTests(ProcessTestCase):
         agents.expect("client", "GET", "/v1/agent/connect/ca/leaf/till", b"BEGIN CERTIFICATE")
         for name in SECURED_HOSTS:
             agents.expect("server", "GET", "/v1/operator/agents", f'"Name":"{name}"'.encode())
+
+
+@for_each(releases(since=(0, 10, 0)))
+class FederatedDataTests(ProcessTestCase):
+    """The promoted datacenter C{dc2}, and its secondary C{dc1}."""
+
+    def servers(self, release: Path) -> tuple[FederatedServer, FederatedServer]:
+        """Return the servers of the secondary and of the primary, which are not started yet."""
+        unpack(release / "federated.tar.gz", self.data)
+        return FederatedServer(self, "dc1"), FederatedServer(self, "dc2")
+
+    def check_replication(self, release: Path) -> None:
+        """The secondary has its copies while it is alone, and follows the primary when that returns."""
+        secondary, primary = self.servers(release)
+        secondary.start(primary="dc2")
+        secondary.expect("GET", "/v1/acl/policies", b'"after-promotion"')
+        primary.start(primary="dc2")
+        primary.replicate_to(secondary, "after-upgrade")
+
+    def check_promotions(self, release: Path) -> None:
+        """A promotion of the secondary extends its stored list. The primary is down, so it cannot supply the list."""
+        secondary, _ = self.servers(release)
+        secondary.start(primary="dc1")
+        promotions = until(lambda: secondary.promotions("dc1"), lambda: "dc1 is not promoted")
+        self.assertEqual(promotions[:-1], json.loads((self.data / "promotions.json").read_bytes()))
+
+    def check_defaultToken(self, release: Path) -> None:
+        """An agent without a default token restores a service and a check in the catalog with their stored ones."""
+        _, server = self.servers(release)
+        server.start(primary="dc2")
+        for field in ("ServiceID", "CheckID"):
+            server.expect("PUT", "/v1/catalog/deregister", b"^true", {"Node": "server", field: "tokenless"})
+        server.stop()
+        server.start(primary="dc2")  # anti-entropy runs at the start
+        server.expect("GET", "/v1/catalog/service/tokenless", b'"ServiceID":"tokenless"')
+        server.expect("GET", "/v1/health/node/server", b'"CheckID":"tokenless"')
