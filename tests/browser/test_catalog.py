@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.browser.browser import BrowserTestCase, task
-from tests.browser.scripts import refusing
+from tests.browser.scripts import refusing, responding
 
 EVIL = "<img src=x onerror=document.title='bad'>"
 
@@ -172,6 +172,17 @@ class CatalogTests(BrowserTestCase):
         self.until(lambda _: self.names() == ["web-2"])
         self.click("web-2")
         self.sees("10.0.0.1:81", "http 81, metrics 9102")
+
+    def test_nodeVersions(self) -> None:
+        """Nodes are sorted and filtered by the numbers of their releases, not by their text."""
+        releases = {"n1": "0.10.0", "two": "0.9.0", "one": "0.1.0"}
+        members = [{"Name": name, "Tags": {"build": f"1.21.4:txconsul-{one}+ll"}} for name, one in releases.items()]
+        self.register("api")
+        self.run_first(responding("/v1/agent/members", members))
+        self.open("dc1/nodes?sort=Version:asc")
+        self.until(lambda _: self.names() == ["one", "two", "n1"])
+        self.choose("Version", "txconsul 0.1")
+        self.until(lambda _: self.names() == ["one"])
 
     @task("see nodes with their health")
     @task("see a node's checks with their output")

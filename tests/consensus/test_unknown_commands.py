@@ -140,7 +140,7 @@ class UnknownCommandTests(SynchronousTestCase):
             error = self.failureResultOf(leader.propose(b"new"), NotYetUpgraded).value
             self.assertEqual(str(error), "all servers need txconsul 0.3.0 for this; older: b:8300, c:8300")
             self.write(b"old")
-            releases |= {"b": (0, 3, 0), "c": (1, 0, 0)}
+            releases |= {"b": (0, 10, 0), "c": (1, 0, 0)}
             self.write(b"new")
 
     def test_alone(self) -> None:

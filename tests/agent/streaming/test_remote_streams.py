@@ -14,6 +14,7 @@ from txconsul.rpc.router import Router
 from txconsul.rpc_api import subscribe_events
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.health_subscriptions import _Subscriber
+from txconsul.serf.server_members import release_of
 
 FILTERED = "x-consul-results-filtered-by-acls"
 TWO_NODES = 'node "a" { policy = "read" } node "b" { policy = "read" } '
@@ -149,6 +150,13 @@ class TxconsulTests(PermissionChecks, RemoteTestCase):
         self.federate()
         self.assert_gets_change(self.watch())
         self.assertEqual(self.subscriptions, [])
+
+    def test_releaseWithTwoDigits(self):
+        """0.10.0 counts as later than 0.9.0, although it is earlier as text."""
+        self.announce(release=release_of("1.21.4:txconsul-0.10.0+ll"))
+        self.federate()
+        self.assert_gets_change(self.watch())
+        self.assertEqual((len(self.subscriptions), self.queries()), (1, []))
 
     def test_noStreamingThere(self):
         """Blocking queries are used after one attempt."""
