@@ -123,3 +123,13 @@ class EntryTests(SynchronousTestCase):
         """Values of headers may have Envoy's variables."""
         value = "%DOWNSTREAM_REMOTE_ADDRESS% 5%% %REQ(x-id):3% %START_TIME(%s.%3f)%"
         self.assertEqual(problem_of(router(RequestHeaders={"Set": {"x": value}})), "")
+
+
+class ProxyConfigTests(SynchronousTestCase):
+    """The untyped configuration in proxy defaults."""
+
+    def test_null(self) -> None:
+        """A null is refused in a list, where it crashes a server that runs Consul, and accepted in a map."""
+        entry = {"Kind": "proxy-defaults", "Name": "global"}
+        self.assertEqual(problem_of({**entry, "Config": {"a": [{"b": [1, None]}]}}), "Config has a list with a null")
+        self.assertEqual(problem_of({**entry, "Config": {"a": [{"b": None}]}}), "")

@@ -8,12 +8,14 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.endpoints.serving import Served
 from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, NoLeader
+from txconsul.language.go.time import pack_time
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService, ServiceAddress
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import Relayed
 
 PUT = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"1"))
@@ -44,7 +46,7 @@ class StepsTests(SynchronousTestCase):
 
 
 class IntegerTests(SynchronousTestCase):
-    """Integers in writes by RPC. A server that runs Consul crashes at one that does not fit its type."""
+    """Integers and times in writes by RPC. A server that runs Consul crashes at one that does not fit its type."""
 
     def test_ranges(self) -> None:
         """A write is proposed only if its integers fit."""
@@ -62,6 +64,26 @@ class IntegerTests(SynchronousTestCase):
         for write, valid, invalid in ((put, 2**64 - 1, -1), (register, 2**63 - 1, 2**63)):
             self.failureResultOf(maybeDeferred(write, invalid), InvalidRequest)
             self.successResultOf(maybeDeferred(write, valid))
+        self.assertEqual(len(served.consensus.proposed), 2)
+
+    def test_times(self) -> None:
+        """A write is proposed only if its times are well-formed."""
+        served = Served()
+
+        def write(time: bytes) -> object:
+            request = FederationStateRequest(op="upsert", state=FederationState(datacenter="dc2", updated_at=time))
+            return served.door.call("FederationState.Apply", request, Relayed())
+
+        for invalid in (b"", b"abc", bytes(15)):
+            self.failureResultOf(maybeDeferred(write, invalid), InvalidRequest)
+        self.successResultOf(maybeDeferred(write, pack_time(1)))
+
+    def test_deletedEntry(self) -> None:
+        """The deletion of a config entry leaves out the entry's content, and with it any invalid value."""
+        served = Served()
+        for method, limit in (("ConfigEntry.Apply", 1), ("ConfigEntry.Delete", 2**63)):
+            request = ConfigEntryRequest(entry=ServiceConfigEntry(name="web", max_inbound_connections=limit))
+            self.successResultOf(maybeDeferred(served.door.call, method, request, Relayed()))
         self.assertEqual(len(served.consensus.proposed), 2)
 
 

@@ -101,6 +101,8 @@ def _type_problems(value: object, path: str, is_narrow: bool = False) -> Iterato
             if inner := getattr(value, field.attribute):
                 name = f"{path}.{field.wire}" if path else field.wire
                 yield from _type_problems(inner, name, field.unsigned and field.wire not in _WIDE_FIELDS)
+        if isinstance(value, ProxyConfigEntry):
+            yield from _null_problems(value.config)
     elif isinstance(value, tuple):
         for at, element in enumerate(value):
             if element is None:
@@ -109,6 +111,19 @@ def _type_problems(value: object, path: str, is_narrow: bool = False) -> Iterato
                 yield from _type_problems(element, f"{path}[{at}]", is_narrow)
     elif is_narrow and isinstance(value, int):
         yield "" if 0 <= value <= UINT32_MAX else f"{path} is out of range"
+
+
+def _null_problems(config: object) -> Iterator[str]:
+    """Yield a problem for each list with a null in the C{Config} of proxy defaults, at any depth."""
+    values = [config]
+    while values:
+        value = values.pop()
+        if isinstance(value, dict):
+            values += value.values()
+            yield ""
+        elif isinstance(value, list | tuple):
+            values += value
+            yield "Config has a list with a null" if None in value else ""
 
 
 def _raise_first_in_steps(problems: Iterable[str]) -> Steps[None]:
@@ -248,13 +263,17 @@ def _json_format_problem(text: str) -> str:
 
 
 def _text_format_problem(text: str) -> str:
+    return _variable_problem(text, _LOG_VARIABLE) or _string_problem(text)
+
+
+def _variable_problem(text: str, pattern: re.Pattern[str]) -> str:
     at = 0
     while (at := text.find("%", at)) >= 0:
-        variable = _LOG_VARIABLE.match(text, at)
+        variable = pattern.match(text, at)
         if variable is None:
             return "has a % that is not part of a variable of Envoy; write %% for the sign"
         at = variable.end()
-    return _string_problem(text)
+    return ""
 
 
 # ---- matching requests ----
@@ -356,8 +375,7 @@ def changed_header_problem(name: str, value: str = "") -> str:
     if name.startswith(":") or name.lower() == "host":
         return f"Envoy does not change the header {quote(name)}"
     problem = header_problem(value) or _length_problem(value, _HEADER_BYTES_MAX)
-    if not problem and "%" in _VARIABLE.sub("", value):
-        problem = "has a % that is not part of a variable of Envoy; write %% for the sign"
+    problem = problem or _variable_problem(value, _VARIABLE)
     return problem and f"the value of {quote(name)} {problem}"
 
 

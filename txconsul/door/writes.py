@@ -21,7 +21,7 @@ from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.integer_ranges import check_integers
-from txconsul.records.query import Context, Relayed
+from txconsul.records.query import Context, FromAgent, Relayed
 from txconsul.state.commands import encode_command
 
 
@@ -95,7 +95,8 @@ class _Write(msgspec.Struct, eq=False):
         if type(prepared) is NoCommit:
             return prepared.value
         server, endpoint = self.writes.server, self.endpoint
-        if type(self.context) is Relayed:  # a follower that runs Consul would crash. JSON's decoder has checked others.
+        # A follower that runs Consul would crash. JSON's decoder has checked other requests.
+        if isinstance(self.context, FromAgent):
             check_integers(prepared)
         data = encode_command(endpoint.command, prepared)
         self.size = len(data) + bounds.WRITE_OVERHEAD_BYTES

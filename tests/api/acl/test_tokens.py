@@ -6,13 +6,17 @@ from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from twisted.internet.defer import succeed
+from twisted.internet.defer import maybeDeferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.api.acl.guarded_api import ACLTestCase
 from tests.door.guarded import an_id
 from tests.http.controlled import ROOT, Controlled
+from txconsul.errors import InvalidRequest
+from txconsul.records.acl.objects import ACLToken
+from txconsul.records.acl.requests import ACLTokenSetRequest
+from txconsul.records.query import Relayed
 
 MANAGEMENT = "00000000-0000-0000-0000-000000000001"
 
@@ -88,6 +92,12 @@ class TokenTests(ACLTestCase):
         self.assertNotIn("<hidden>", {one["SecretID"] for one in it.done("GET", "/v1/acl/tokens")})
         self.assertEqual(it.say("PUT", "/v1/acl/token", {}, reader)[0], 403)
         self.assertEqual(it.say("GET", "/v1/acl/tokens", token="")[0], 403)
+
+    def test_negativeIndex(self) -> None:
+        """A redirected write by RPC is refused with a negative index, which crashes a server that runs Consul."""
+        request = ACLTokenSetRequest(acl_token=ACLToken(create_index=-1), create=True, datacenter="dc1")
+        done = maybeDeferred(self.it.served.door.call, "ACL.TokenSet", request, Relayed(token=ROOT))
+        self.assertEqual(str(self.failureResultOf(done, InvalidRequest).value), "CreateIndex is out of range")
 
     def test_ends(self) -> None:
         """A token that has ended is not found; its end cannot be moved."""

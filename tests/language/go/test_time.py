@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.language.go.time import format_time, pack_time, parse_time
+from txconsul.language.go.time import format_time, parse_time
 
 FIRST, LAST = "0001-01-01T00:00:00Z", "9999-12-31T23:59:59.999999999Z"
 
@@ -21,9 +21,17 @@ class FormatTests(SynchronousTestCase):
             ("9999-12-31T23:59:59-01:00", LAST),
         ):
             self.assertEqual(format_time(parse_time(text)), shown)
-        self.assertEqual(format_time(pack_time(1 << 90)), LAST)
+        self.assertEqual(format_time(b"\1" * 15), LAST)
 
     def test_invalid(self) -> None:
         """Bytes that are no time are shown as the zero time."""
         for data in (b"", b"\1", b"\xff" * 15):
             self.assertEqual(format_time(data), FIRST)
+
+
+class ParseTests(SynchronousTestCase):
+    """Times in requests."""
+
+    def test_lastYear(self) -> None:
+        """A time after the year 9999, which Consul cannot show, becomes the end of that year."""
+        self.assertEqual(parse_time("9999-12-31T23:59:59-01:00"), parse_time(LAST))

@@ -51,6 +51,7 @@ from txconsul.records.acl.requests import (
 )
 from txconsul.records.base import Record
 from txconsul.records.command import Command
+from txconsul.records.integer_ranges import check_integers
 from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import policy_hash, token_hash
@@ -75,8 +76,9 @@ async def propose(server: ServerContext, command: Command, request: Record, acti
 
     @param action: names it in an error.
     @return: its result.
-    @raise InvalidRequest: the state refused it.
+    @raise InvalidRequest: the state refused it, or a server that runs Consul could not decode it.
     """
+    check_integers(request)
     try:
         return await server.propose(command, request)
     except RequestRefused as error:

@@ -173,7 +173,9 @@ def delete(
     if store.config_entries.get(entry.KIND, entry.entry_name) is None:
         return NoCommit(ConfigEntryDeleteResponse(deleted=True))
     op = "delete-cas" if request.op == "delete-cas" else "delete"
-    return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
+    # The other fields are not validated, and a server that runs Consul might fail to decode them.
+    kept = {name: getattr(entry, name) for name in ("kind", "name", "modify_index") if name in entry.__struct_fields__}
+    return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=type(entry)(**kept))
 
 
 @server("ConfigEntry.Validate", ConfigEntryRequest, Rule.PRIMARY, redirect=_refuse_exports_of_secondary)

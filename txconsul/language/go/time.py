@@ -30,9 +30,14 @@ class BadTime(ValueError):
 
 
 def pack_time(nanoseconds: int) -> bytes:
-    """Convert a Unix time in nanoseconds to the 15 bytes, in UTC."""
-    seconds, part = divmod(nanoseconds, SECOND)
+    """Convert a Unix time in nanoseconds to the 15 bytes, in UTC. It ends with the year 9999, as Go's JSON does."""
+    seconds, part = divmod(min(nanoseconds, _LAST), SECOND)
     return _LAYOUT.pack(_VERSION, seconds + _EPOCH, part, _UTC)
+
+
+def is_time(data: bytes) -> bool:
+    """Return whether bytes have the form of Go's 15-byte time."""
+    return len(data) == _LAYOUT.size and data[0] == _VERSION
 
 
 def unpack_time(data: bytes) -> int:
