@@ -9,6 +9,8 @@ from typing import Any
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
@@ -141,3 +143,18 @@ class CapturedTests(SynchronousTestCase):
         theirs = read_request(asked.csr)
         self.assertEqual([one.oid for one in ours.extensions], [one.oid for one in theirs.extensions])
         self.assertTrue(ours.is_signature_valid)
+
+
+class RSAKeyTests(SynchronousTestCase):
+    """Reading private RSA keys."""
+
+    def test_numbers(self) -> None:
+        """The numbers must fit together. The factors are not tested for being primes, which takes long."""
+
+        def pem(d: int) -> str:
+            numbers = rsa.RSAPrivateNumbers(15, 11, d, 5, 7, 11, rsa.RSAPublicNumbers(3, 165))
+            private = numbers.private_key(unsafe_skip_rsa_key_validation=True)
+            return private.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+
+        self.assertIsInstance(read_key(pem(47)), rsa.RSAPrivateKey)
+        self.assertRaises(BadCertificate, read_key, pem(49))

@@ -58,6 +58,10 @@ class SpiffeTests(SynchronousTestCase):
         ):
             self.assertRaises(BadSpiffeID, parse_spiffe_id, text)
 
+    def test_longHost(self) -> None:
+        """A long host with a query is refused. A pattern that backtracks would need an hour for it."""
+        self.assertRaises(BadSpiffeID, parse_spiffe_id, f"spiffe://{'a' * 1_000_000}?")
+
     def test_otherScheme(self) -> None:
         """The error for another scheme names that as the cause."""
         error = self.assertRaises(BadSpiffeID, parse_spiffe_id, "http://a.consul/ns/default/dc/dc1/svc/web")

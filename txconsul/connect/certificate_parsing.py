@@ -78,12 +78,23 @@ def read_key(pem: str) -> PrivateKey:
     if "-----BEGIN " not in pem:
         raise BadCertificate("no PEM-encoded data found")
     try:
-        key = load_pem_private_key(pem.encode("utf-8", "replace"), None)
+        key = load_pem_private_key(pem.encode("utf-8", "replace"), None, unsafe_skip_rsa_key_validation=True)
     except UNREADABLE as error:
         raise BadCertificate(f"x509: malformed private key: {error}") from None
     if not isinstance(key, PrivateKey):
         raise BadCertificate("private key is not a valid format")
+    if isinstance(key, rsa.RSAPrivateKey) and not is_consistent(key.private_numbers()):
+        raise BadCertificate("x509: malformed private key: Invalid private key")
     return key
+
+
+def is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
+    """Return whether the numbers of an RSA key fit together. OpenSSL also tests the primes, which can take seconds."""
+    public = key.public_numbers
+    if min(key.p, key.q) < 3 or key.p * key.q != public.n or key.iqmp * key.q % key.p != 1:
+        return False
+    halves = (key.p - 1, key.dmp1), (key.q - 1, key.dmq1)
+    return all(key.d % order == exponent and exponent * public.e % order == 1 for order, exponent in halves)
 
 
 def hex_text(data: bytes) -> str:

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_der_private_key
 from cryptography.x509.oid import NameOID
 
-from txconsul.connect.certificate_parsing import UNREADABLE, BadCertificate, extension
+from txconsul.connect.certificate_parsing import UNREADABLE, BadCertificate, extension, is_consistent
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.domain_names import is_domain_name
 
@@ -114,18 +114,9 @@ def _read_key(block: _Block) -> rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey |
         raise BadCertificate("tls: failed to parse private key") from None
     if not isinstance(key, _KEYS):
         raise BadCertificate("tls: found unknown private key type in PKCS#8 wrapping")
-    if isinstance(key, rsa.RSAPrivateKey) and not _is_consistent(key.private_numbers()):
+    if isinstance(key, rsa.RSAPrivateKey) and not is_consistent(key.private_numbers()):
         raise BadCertificate("tls: failed to parse private key")
     return key
-
-
-def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
-    """Return whether the numbers of an RSA key fit together. OpenSSL also tests the primes, which can take seconds."""
-    public = key.public_numbers
-    if min(key.p, key.q) < 3 or key.p * key.q != public.n or key.iqmp * key.q % key.p != 1:
-        return False
-    halves = (key.p - 1, key.dmp1), (key.q - 1, key.dmq1)
-    return all(key.d % order == exponent and exponent * public.e % order == 1 for order, exponent in halves)
 
 
 def _public_key_bytes(key: CertificatePublicKeyTypes) -> bytes:

@@ -107,7 +107,7 @@ def _pattern(kind: type[SpiffeID]) -> re.Pattern[str]:
 
 
 _PATTERNS = {kind: _pattern(kind) for kind in (ServiceID, AgentID, GatewayID, ServerID, AuthorityID)}
-_URI = re.compile(r"spiffe://([^/?#]*)([^?#]*)")
+_URI = re.compile(r"spiffe://([^/?#]*+)([^?#]*+)")
 
 
 def parse_spiffe_id(text: str) -> SpiffeID:
