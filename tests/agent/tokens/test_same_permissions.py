@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from tests import slow
 from tests.agent.streaming.watching import ACL, ROOT, StreamsTestCase
+from txconsul.door.leader_context import LeaderContext
+from txconsul.endpoints.acl import queries
 
 ID = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee"
 
@@ -60,3 +62,23 @@ class SamePermissionsTests(StreamsTestCase):
         role = self.create("role", Name="web", ServiceIdentities=[{"ServiceName": "web", "Datacenters": ["dc3"]}])
         secret = self.create("token", Roles=[{"ID": role}], ServiceIdentities=[{"ServiceName": "web"}])
         self.assertEqual(self.statuses(secret, "discovery-chain/web"), {200})
+
+    def create_in_upper_case(self, access: str) -> None:
+        """Store a policy with its ID in upper case, as an update by Consul or an earlier release can."""
+        patch = self.patch(LeaderContext, "fresh_id", lambda *_: ID.upper())
+        self.create("policy", Name="upper", Rules=f'agent_prefix "" {{ policy = "{access}" }}')
+        patch.restore()
+
+    def test_policyStoredInUpperCase(self) -> None:
+        """A policy whose stored ID is in upper case denies, also through a link in lower case."""
+        self.create_in_upper_case("deny")
+        secret = self.create("token", Policies=[self.allow, {"ID": ID}])
+        self.assertEqual((self.statuses(secret), self.statuses(secret, "agent/services")), ({403}, {200}))
+
+    def test_serversThatCompareSpellings(self) -> None:
+        """Such a policy also works with servers that return it only for its stored ID, as earlier releases do."""
+        self.create_in_upper_case("read")
+        self.patch(queries, "digits", str)
+        self.patch(queries, "policies_of", lambda token, role, policy, datacenter: [policy(ID.replace("-", ""))])
+        secret = self.create("token", Policies=[{"Name": "upper"}])
+        self.assertEqual(self.statuses(secret), {200})

@@ -72,9 +72,13 @@ def role_ids_of(token: ACLToken) -> list[str]:
 
 
 def policy_ids_of(token: ACLToken, roles: Iterable[ACLRole]) -> list[str]:
-    """The IDs of the policies of a token and its roles. Servers return a policy only for the usual form of its ID."""
+    """The IDs of the policies of a token and its roles."""
     holders: list[ACLToken | ACLRole] = [token, *roles]
-    ids = [link.id for holder in holders for link in holder.policies or ()]
+    return [link.id for holder in holders for link in holder.policies or ()]
+
+
+def usual_forms(ids: Iterable[str]) -> list[str]:
+    """Return IDs as servers make them. Consul and earlier releases return a policy only for the stored form."""
     return [str(UUID(id)) if _UUID_DIGITS.fullmatch(digits(id)) else id for id in ids]
 
 

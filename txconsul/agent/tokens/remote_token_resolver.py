@@ -27,7 +27,14 @@ from txconsul.acl.token_uses import SEEN_SECONDS
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.cached_token import CachedToken, OriginalToken
-from txconsul.agent.tokens.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, sorted_by_id
+from txconsul.agent.tokens.link_cache import (
+    SECONDS_MIN,
+    LinkCache,
+    policy_ids_of,
+    role_ids_of,
+    sorted_by_id,
+    usual_forms,
+)
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions
 from txconsul.configuration.sections.cluster import ACL
@@ -393,7 +400,7 @@ class RemoteTokenResolver:
     def _with_replicated(self, original: OriginalToken) -> OriginalToken:
         """A token with the replicated roles and policies, which may have changed since it was cached."""
         roles = self._roles.newest(role_ids_of(original.token), original.roles)
-        policies = self._policies.newest(policy_ids_of(original.token, roles), original.policies)
+        policies = self._policies.newest(usual_forms(policy_ids_of(original.token, roles)), original.policies)
         return original._replace(roles=roles, policies=policies)
 
     async def _renew(self, presented: str) -> None:
@@ -539,14 +546,26 @@ class RemoteTokenResolver:
             )
             role_reply = await call_method(ask, queries.resolve_roles, role_request, context)
             roles |= self._roles.store(ids, role_reply.value, self._seconds())
-        policies, ids = self._policies.look_up(policy_ids_of(token, sorted_by_id(roles)), now)
+        linked = policy_ids_of(token, sorted_by_id(roles))
+        try:
+            return sorted_by_id(roles), await self._fetch_policies(ask, usual_forms(linked), context, options, now)
+        except PermissionDenied:
+            if usual_forms(linked) == linked:
+                raise
+        # An update by Consul or an earlier release may have stored an ID in upper case.
+        return sorted_by_id(roles), await self._fetch_policies(ask, linked, context, options, now)
+
+    async def _fetch_policies(
+        self, ask: Ask, wanted: list[str], context: Context, options: QueryOptions, now: float
+    ) -> tuple[ACLPolicy, ...]:
+        policies, ids = self._policies.look_up(wanted, now)
         if ids:
             request = ACLPolicyBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=options, policy_ids=ids
             )
             reply = await call_method(ask, queries.resolve_policies, request, context)
             policies |= self._policies.store(ids, reply.value, self._seconds())
-        return sorted_by_id(roles), sorted_by_id(policies)
+        return sorted_by_id(policies)
 
     def _until(self, seconds: float) -> float:
         return self._seconds() + max(seconds if self._cache.budget.bytes_max else 0.0, SECONDS_MIN)

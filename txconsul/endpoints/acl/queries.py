@@ -69,12 +69,12 @@ def resolve_policies(
     """
     acl = server.store.tables.acl
     token = _request_token(server.store, request.token)
-    policies: dict[str, ACLPolicy | None] = {link.id: None for link in token.policies or ()}
+    policies: dict[str, ACLPolicy | None] = {digits(link.id): None for link in token.policies or ()}
     effective = policies_of(
         token, lambda id: acl.roles.rows.get(digits(id)), lambda id: acl.policies.rows.get(digits(id)), datacenter=""
     )
-    policies |= {policy.id: policy for policy in effective}
-    return server.read_response(1, _select_by_id(policies, request.policy_ids))
+    policies |= {digits(policy.id): policy for policy in effective}
+    return server.read_response(1, _select_by_id(policies, tuple(map(digits, request.policy_ids or ()))))
 
 
 @server(
