@@ -119,3 +119,25 @@ class UsualTokensTests(SynchronousTestCase):
         self.change("check/deregister/service:db")
         self.cluster.advance(5)
         self.assertEqual(([*self.client.agent.local.services], [*self.client.agent.local.checks]), (["db"], []))
+
+    @slow
+    def test_hiddenNodeAfterOutage(self) -> None:
+        """A removal during an outage reaches the catalog, although the agent's token cannot see the node."""
+        self.start("a", {"name": "web"})
+        self.ask("PUT", "acl/policy", {"Name": "web", "Rules": 'service "web" { policy = "write" }'})
+        self.change("token/agent", {"Token": self.ask("PUT", "acl/token", {"Policies": [{"Name": "web"}]})["SecretID"]})
+        self.cluster["server1"].kill()
+        self.change("service/deregister/web")
+        self.cluster.advance(20)
+        self.cluster["server1"].start()
+        self.cluster.advance(90)
+        self.assertEqual(self.services("a"), {})
+
+    @slow
+    def test_oversizedNeighbor(self) -> None:
+        """A failure reaches the catalog while another service is too large for it. Each check repeats the tags."""
+        self.start("a", {"name": "web", "check": {"ttl": "1h", "status": "passing"}})
+        self.change("service/register", {"Name": "large", "Tags": ["x" * 400_000], "Checks": [{"TTL": "1h"}] * 90})
+        self.change("check/fail/service:web")
+        self.cluster.advance(1)
+        self.assertEqual(self.ask("GET", "health/checks/web")[0]["Status"], "critical")

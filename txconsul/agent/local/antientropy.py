@@ -49,7 +49,7 @@ from txconsul.backoff import Backoff, spread_seconds
 from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
-from txconsul.errors import Conflict, PermissionDenied, RequestRefused, TooManyRequests, error_text
+from txconsul.errors import CallLost, Conflict, PermissionDenied, RequestRefused, TooLarge, TooManyRequests, error_text
 from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
@@ -60,6 +60,8 @@ from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, HealthCheck
 from txconsul.records.query import Context
+from txconsul.rpc.call import REQUEST_BYTES_MAX
+from txconsul.rpc_api.methods import CALLED
 
 #: Maximum seconds for which the response to a change waits for the catalog.
 SETTLE_SECONDS = 0.5
@@ -100,6 +102,15 @@ def _is_removed_already(repair: Repair, reason: Failure) -> bool:
     """Return whether a removal was refused because its row is missing. That happens without C{node:write}."""
     texts = ("Unknown service ID", "Unknown check ID")
     return isinstance(repair.request, DeregisterRequest) and any(text in error_text(reason) for text in texts)
+
+
+def _refuse_if_oversized(reason: Failure, repair: Repair) -> Failure:
+    """Count a lost call as refused if its request is so large that servers may drop it. That is no outage."""
+    if reason.check(CallLost):
+        size = len(CALLED[repair.method].request.encode(repair.request, repair.token))
+        if size > REQUEST_BYTES_MAX:
+            return Failure(TooLarge(f"the request for {_about(repair.request)} has {size} bytes: {reason.value}"))
+    return reason
 
 
 class AntiEntropy(Service):
@@ -344,7 +355,7 @@ class AntiEntropy(Service):
     def _send_repair(self, repair: Repair) -> Deferred[Any]:
         request, tokens = repair.request, (repair.token, *repair.other_tokens)
         send = partial(self._send, repair.method, request)
-        response = try_tokens(send, tokens)
+        response = try_tokens(send, tokens).addErrback(_refuse_if_oversized, repair)
         if not isinstance(request, RegisterRequest) or request.service is None or not any(of_service(request.service)):
             return response
 
@@ -538,7 +549,7 @@ class AntiEntropy(Service):
         elif node is not None:
             self._node_retries = iter(NODE_RETRY_SECONDS)
         self._local.node_in_sync = node is not None and same_node(self._node, node)
-        may_hide_rows = self._tokens is not None and node is not None and not self._name_is_taken
+        may_hide_rows = self._tokens is not None and not self._name_is_taken
         await self._slices.run(compare(self._local, services, checks, may_hide_rows))
 
     def _send(self, method: str, request: object, token: str) -> Deferred[Any]:
