@@ -20,7 +20,7 @@ from txconsul.errors import InvalidRequest, NoLeader, RequestRefused
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.command import Command
-from txconsul.records.integer_ranges import check_integers
+from txconsul.records.integer_ranges import check_integers_and_times
 from txconsul.records.query import Context, FromAgent, Relayed
 from txconsul.state.commands import encode_command
 
@@ -97,7 +97,7 @@ class _Write(msgspec.Struct, eq=False):
         server, endpoint = self.writes.server, self.endpoint
         # A follower that runs Consul would crash. JSON's decoder has checked other requests.
         if isinstance(self.context, FromAgent):
-            check_integers(prepared)
+            check_integers_and_times(prepared)
         data = encode_command(endpoint.command, prepared)
         self.size = len(data) + bounds.WRITE_OVERHEAD_BYTES
         if (excess := self.writes.pending_bytes - bounds.WRITE_BYTES_MAX) > 0 and not (

@@ -10,7 +10,7 @@ from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, fields_of
 
 
-def check_integers(record: Record) -> None:
+def check_integers_and_times(record: Record) -> None:
     """Raise L{InvalidRequest} if an integer or a time, at any depth, does not fit its type in Go."""
     for field in _fields_to_check(type(record)):
         value = getattr(record, field.attribute)
@@ -24,10 +24,10 @@ def check_integers(record: Record) -> None:
             if value < 0 if field.unsigned else value >= 2**63:
                 raise InvalidRequest(f"{field.wire} is out of range")
         elif isinstance(value, Record):
-            check_integers(value)
+            check_integers_and_times(value)
         elif field.shape.kind is not Kind.SCALAR:
             for element in filter(None, value.values() if field.shape.kind is Kind.MAP else value):
-                check_integers(element)
+                check_integers_and_times(element)
 
 
 @cache

@@ -51,7 +51,7 @@ from txconsul.records.acl.requests import (
 )
 from txconsul.records.base import Record
 from txconsul.records.command import Command
-from txconsul.records.integer_ranges import check_integers
+from txconsul.records.integer_ranges import check_integers_and_times
 from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import policy_hash, token_hash
@@ -78,7 +78,7 @@ async def propose(server: ServerContext, command: Command, request: Record, acti
     @return: its result.
     @raise InvalidRequest: the state refused it, or a server that runs Consul could not decode it.
     """
-    check_integers(request)
+    check_integers_and_times(request)
     try:
         return await server.propose(command, request)
     except RequestRefused as error:
