@@ -71,7 +71,9 @@ INVALID = {
     "not a built-in extension": lambda: extension("other", {}),
     "error decoding": lambda: extension("lua", {"Script": [1]}),
     "malformed constraint": lambda: extension("lua", LUA, consul_version="new"),
-    "base 10: '²'": lambda: extension("ext-authz", {"Config": {"GrpcService": {"Target": {"URI": "localhost:²"}}}}),
+    'invalid format for Target.URI "localhost:²"': lambda: extension(
+        "ext-authz", {"Config": {"GrpcService": {"Target": {"URI": "localhost:²"}}}}
+    ),
     "infinity to integer": lambda: patch("/connect_timeout/seconds", float("inf")),
 }
 
