@@ -297,6 +297,7 @@ class ClusterTests(MetricsTestCase):
         follower = self.cluster[self.follower].agent
         assert follower is not None
         peer = {"peer_id": follower.delegate.server.consensus.id}
+        self.cluster.advance(5)  # the agents register themselves
         before = self.value("raft.replication.appendEntries.logs", self.leader, **peer)
         self.ask("PUT", "kv/a", b"1", self.leader)
         self.cluster.advance(1)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+from twisted.trial.unittest import SynchronousTestCase
+
 from tests.api.acl.guarded_api import ACLTestCase
 from tests.door.guarded import an_id
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS, NAMED
@@ -229,19 +231,6 @@ class ExplanationTests(ACLTestCase):
         explanation = explain([RuleSource("policy a", 'acl = "write"'), RuleSource("policy b", "key {")], "dc1")
         self.assertEqual((explanation.permissions, len(explanation.problems)), ((), 1))
 
-    def test_upperCaseLinks(self) -> None:
-        """Policies and roles count with their IDs in any letter case, as they do for requests."""
-        acl = {"enabled": True, "tokens": {"initial_management": "root", "default": "root"}}
-        with MemoryCluster(configuration={"acl": acl}) as cluster:  # its IDs have letters
-            cluster.advance(2)
-            ask = cluster["server1"].ask
-            policy = ask("PUT", "/v1/acl/policy", {"Name": "p", "Rules": 'acl = "write"'}).json()
-            links = {"Policies": [{"ID": policy["ID"].upper()}]}
-            role = ask("PUT", "/v1/acl/role", {"Name": "r", **links}).json()
-            explanation = ask("POST", PATH, {"Token": {"Roles": [{"ID": role["ID"].upper()}], **links}}).json()
-        expected = {"write acl": ["policy p", "policy p of role r"]}
-        self.assertEqual((lines(explanation), explanation["Warnings"]), (expected, []))
-
     def test_permission(self) -> None:
         """It needs C{acl:read}."""
         for rules, status in (('operator = "write"', 403), ('acl = "read"', 200)):
@@ -258,3 +247,20 @@ class ExplanationTests(ACLTestCase):
         rules = "".join(f'key "{number}" {{ policy = "read" }}' for number in range(PERMISSIONS_MAX + 3))
         explanation = explain([RuleSource("", rules)], "dc1")
         self.assertEqual((len(explanation.permissions), explanation.omitted), (PERMISSIONS_MAX, 3))
+
+
+class AgentTests(SynchronousTestCase):
+    """Explanations at a whole agent."""
+
+    def test_upperCaseLinks(self) -> None:
+        """Policies and roles count with their IDs in any letter case, as they do for requests."""
+        acl = {"enabled": True, "tokens": {"initial_management": "root", "default": "root"}}
+        with MemoryCluster(configuration={"acl": acl}) as cluster:  # its IDs have letters
+            cluster.advance(2)
+            ask = cluster["server1"].ask
+            policy = ask("PUT", "/v1/acl/policy", {"Name": "p", "Rules": 'acl = "write"'}).json()
+            links = {"Policies": [{"ID": policy["ID"].upper()}]}
+            role = ask("PUT", "/v1/acl/role", {"Name": "r", **links}).json()
+            explanation = ask("POST", PATH, {"Token": {"Roles": [{"ID": role["ID"].upper()}], **links}}).json()
+        expected = {"write acl": ["policy p", "policy p of role r"]}
+        self.assertEqual((lines(explanation), explanation["Warnings"]), (expected, []))
