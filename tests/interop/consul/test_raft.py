@@ -106,7 +106,7 @@ class ConsulRaftTests(ConsulServerTestCase):
         await eventually(lambda: leader.disk.snapshots)
         process = await self.start_real(bootstrap_expect=3)
         await self.real_has("k1499", b"v")
-        self.assertIn("Installed remote snapshot", process.output)
+        await eventually(lambda: "Installed remote snapshot" in process.output)
         await gatherResults([leader.put(b"k%d" % n, b"w" * 1000) for n in range(1500)])
         await self.real_has("k1499", b"w" * 1000)
         next(one for one in ours if one is not leader).stop()
