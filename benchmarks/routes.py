@@ -1,11 +1,12 @@
 """
 CPU time of every route that Consul also has, of each form of DNS name, and of everyday sequences of requests.
 
-    python -m benchmarks.routes [--beside consul] [--only REGEXP] [--rounds 3] [--keys 30000] [--services 2000]
+    python -m benchmarks.routes [--beside consul]... [--only REGEXP] [--rounds 3] [--keys 30000] [--services 2000]
 
 Requests go over eight connections to a client agent, with TLS between the agents and ACLs. The figure is the CPU time
-of that agent, of its server and of a second datacenter's server. With --beside, both clusters run at once and take
-turns, so that a change of the machine's speed concerns both. The exit status is 1 if a request failed.
+of that agent, of its server and of a second datacenter's server. Each --beside adds a cluster of another program, and
+three columns. The clusters run at once and take turns, so that a change of the machine's speed concerns them all. The
+exit status is 1 if a request failed.
 """
 
 from __future__ import annotations
@@ -70,9 +71,10 @@ async def measure_all(clusters: Sequence[ProcessCluster], chosen: Sequence[Workl
         await cluster.fill()
     for cluster in clusters:
         await cluster.settle(6)
-    compared = ("the other program", "ratio", "range") if len(clusters) > 1 else ()
+    compared = ("the other program", "ratio", "range") * len(clusters[1:])
     print_header("work", "CPU µs", *compared, "server + far server + client agent")
-    all_ratios, failed = [], 0
+    ratios_by_program: list[list[list[float]]] = [[] for _ in clusters[1:]]
+    failed = 0
     for position, workload in enumerate(chosen):
         try:
             ours, *others = await measure(clusters, workload, position * 10_007, rounds)
@@ -84,19 +86,21 @@ async def measure_all(clusters: Sequence[ProcessCluster], chosen: Sequence[Workl
             await cluster.settle(0.1)
         middle = sorted(ours, key=lambda load: load.cpu_us)[rounds // 2]
         cells = []
-        for theirs in others:
-            all_ratios.append([other.cpu_us / own.cpu_us for own, other in zip(ours, theirs, strict=True)])
-            cells = [f"{median(load.cpu_us for load in theirs):,.0f}", *format_spread(all_ratios[-1])]
+        for theirs, ratios in zip(others, ratios_by_program, strict=True):
+            ratios.append([other.cpu_us / own.cpu_us for own, other in zip(ours, theirs, strict=True)])
+            cells += [f"{median(load.cpu_us for load in theirs):,.0f}", *format_spread(ratios[-1])]
         print_row(f"`{workload.name}`", f"{middle.cpu_us:,.0f}", *cells, middle.format_shares())
-    for name, average in {"geometric mean": geometric_mean, "median": median}.items() if all_ratios else ():
-        of_rounds = [average(ratios) for ratios in zip(*all_ratios, strict=True)]
-        print_row(f"**{name} of {len(all_ratios)}**", "", "", *format_spread(of_rounds), "")
+    for name, average in {"geometric mean": geometric_mean, "median": median}.items() if any(ratios_by_program) else ():
+        cells = []
+        for ratios in ratios_by_program:
+            cells += ["", *format_spread([average(of_round) for of_round in zip(*ratios, strict=True)])]
+        print_row(f"**{name} of {len(chosen) - failed}**", "", *cells, "")
     return failed
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--beside", metavar="PROGRAM", default="", help="compare with this program, such as Consul")
+    parser.add_argument("--beside", metavar="PROGRAM", action="append", default=[], help="compare with this program")
     parser.add_argument("--only", metavar="REGEXP", default="", help="only the workloads whose names match")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--keys", type=int, default=30_000)
@@ -109,7 +113,7 @@ def main() -> int:
     raise_file_limit()
     with ExitStack() as stack:
         clusters = []
-        for program in ("", options.beside) if options.beside else ("",):
+        for program in ("", *options.beside):
             datacenter = stack.enter_context(empty_datacenter(program, first_address=1 + 10 * len(clusters)))
             clusters.append(ProcessCluster(datacenter, options.keys, options.services, options.copies))
         return int(asyncio.run(measure_all(clusters, chosen, options.rounds)) > 0)
