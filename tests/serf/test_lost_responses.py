@@ -1,4 +1,4 @@
-"""Key queries in a pool so large that responses are lost."""
+"""Key queries whose responses are lost."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ class LostResponseTests(SynchronousTestCase):
     """The node n0 asks."""
 
     def setUp(self) -> None:
-        self.patch(queries, "BURST_MEMBERS_MAX", MEMBERS - 1)
         pool = self.pool = SerfPool(0, timing=replace(LAN, probe_interval=0))
         base = Base(
             [

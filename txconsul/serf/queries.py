@@ -50,9 +50,7 @@ PROBLEM_CHARACTERS_MAX = 200
 _NUMBERS = 16
 _KEY_CHANGES = (INSTALL, USE, REMOVE)
 _KEY_QUERIES = (*_KEY_CHANGES, LIST)
-#: The responses of so many members fit into a socket's receive buffer, also with the system's default size.
-BURST_MEMBERS_MAX = 100
-#: A key query is repeated after this share of its timeout. By then gossip has brought it to all members.
+#: A key query is repeated after this share of its timeout. By then gossip has spread it.
 _REPEAT_SHARE = 1 / 3
 #: It is repeated to so many members at a time, with so many seconds between two steps.
 REPEAT_STEP_MEMBERS, _REPEAT_PAUSE = 16, 0.002
@@ -134,7 +132,7 @@ class SerfQueries:
         self._later(now + timeout, lambda later: self._end_query(key))
         self.receive_query(message, now)
         self.queue.queue("", raw)
-        if name in _KEY_QUERIES and len(self._members) > BURST_MEMBERS_MAX:
+        if name in _KEY_QUERIES:
             members, running = list(self._members), self._running[key]
             self._later(now + timeout * _REPEAT_SHARE, lambda later: self._repeat(message, running, members, later))
         return key
@@ -143,14 +141,16 @@ class SerfQueries:
         """
         Send a key query directly to each member whose response is missing, a few at a time.
 
-        All members respond within about a second, and the kernel drops what exceeds the socket's buffer. The repeated
-        query has another ID, because members ignore one that they have seen. A change of keys is not repeated after a
-        later change, which it could undo.
+        Gossip can miss a member by chance. And all members respond within about a second, so in a large pool the kernel
+        drops what exceeds the socket's buffer. The repeated query has another ID, because members ignore one that they
+        have seen. A change of keys is not repeated after a later change, which it could undo.
 
         @param members: those at the query's start. The response of a newer one would count for a missing one.
         """
         present = (MemberStatus.ALIVE, MemberStatus.LEAVING)
         missing = [member for member in members if member.name not in running.responded and member.status in present]
+        if not missing:
+            return
         repeated = replace(query, id=self._random.getrandbits(31), flags=query.flags | QueryFlag.NO_BROADCAST)
         key, raw = (repeated.l_time, repeated.id), write(repeated)
         self._running[key] = running
