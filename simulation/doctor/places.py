@@ -60,6 +60,14 @@ class FaultPlace:
         """Those with a machine at fault, or with an end of a link at fault that has traffic."""
         return {self._datacenter(host) for host in self.machines.union(*filter(self._has_traffic, self.links))}
 
+    @property
+    def reporting_datacenters(self) -> set[str]:
+        """Those that must report the fault even if it is harmless. A cut-off machine counts like a stopped one."""
+        for host in self._agents:
+            if not self.machines and self.links == {frozenset((host, other)) for other in self._agents.keys() - {host}}:
+                return {self._datacenter(host)}
+        return self.datacenters
+
     def _has_traffic(self, link: frozenset[str]) -> bool:
         """Between datacenters, only servers talk to each other."""
         return len(set(map(self._datacenter, link))) == 1 or all(self._agents[host].is_server for host in link)

@@ -187,7 +187,7 @@ class DoctorRules:
 
         @param even_if_harmless: also check those of the datacenters in which it is.
         """
-        datacenters = self._harmed_datacenters() | (place.datacenters if even_if_harmless else set())
+        datacenters = self._harmed_datacenters() | (place.reporting_datacenters if even_if_harmless else set())
         for agent, diagnosis in self._cluster.result(Deferred.fromCoroutine(self._diagnose(datacenters))).items():
             findings = self._findings(diagnosis)
             is_named = findings and (diagnosis.get("Limited") or place.is_named(findings[0], agent))
