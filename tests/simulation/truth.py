@@ -96,6 +96,11 @@ class Read(NamedTuple):
     token: str
     mode: str
 
+    @property
+    def may_be_evicted(self):
+        """Whether it uses a small cache. Without the old entry, a restore looks like a server that is behind."""
+        return "cached" in self.mode and "cache" in self.agent.configuration
+
     def url(self, index=0):
         """The target with the mode's parameters."""
         query = self.mode.replace("index", f"index={index}&wait=10m" if index else "index=0")
@@ -422,9 +427,8 @@ class TruthWorld:
         queries = [*waiting.items()]
         if self._changes == ["a restore"]:  # some watches were between two requests
             cluster.advance(_SPREADING_SECONDS)
-            queries += [
-                (read, self._block(read, self._responses[read])) for read in waiting if self._has_new_index(read)
-            ]
+            late = [read for read in waiting if self._has_new_index(read) and not read.may_be_evicted]
+            queries += [(read, self._block(read, self._responses[read])) for read in late]
         cluster.advance(SETTLING_SECONDS)
         self._states.append(self._copy())
         for read, (request, results) in queries:
