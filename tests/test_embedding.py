@@ -31,7 +31,7 @@ from tests.transports.wrappers import Serving
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul import make_agent
 from txconsul.client import Client, MeshServerEndpoint, RegisteredServer
-from txconsul.embedding import AgentService
+from txconsul.embedding import AgentService, _looks_secured
 from txconsul.errors import ConfigurationError, TxconsulError, Unavailable
 from txconsul.interfaces import ITransportProvider
 from txconsul.net.direct import DirectNetwork
@@ -361,3 +361,23 @@ class RunningTests(TestCase):
         response = await request(network, f"tcp:127.0.0.1:{network.port(8500)}", "GET", "/v1/agent/members")
         self.assertEqual(response.status, 200)
         self.assertNoResult(agent.when_ready().addErrback(lambda _: None))
+
+
+class SecuredDirectoryTests(SynchronousTestCase):
+    """Whether a data directory counts as that of a secured agent."""
+
+    def setUp(self) -> None:
+        self.directory = Path(self.mktemp())
+        self.directory.mkdir()
+
+    def test_protectionFile(self) -> None:
+        """The protection file counts only if it is readable and has the key of a secured agent."""
+        for content, expected in (('{"secured_key": "ab"}', True), ("{}", False), ("damaged", False)):
+            (self.directory / "protection").write_text(content)
+            self.assertEqual(_looks_secured(str(self.directory)), expected, content)
+
+    def test_noDataDirectory(self) -> None:
+        """An empty path does not stand for the working directory."""
+        (self.directory / "secure").mkdir()
+        with chdir(self.directory):
+            self.assertEqual((_looks_secured("."), _looks_secured("")), (True, False))

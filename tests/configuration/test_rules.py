@@ -216,6 +216,11 @@ class ValueTests(ConfigurationTestCase):
         self.assertEqual(loaded.services, ({"name": "db"}, {"name": "web", "port": 80, "check": {"ttl": "1m"}}))
         self.assertEqual(loaded.checks, ({"name": "disk", "ttl": "30s"},))
 
+    def test_keptGRPCVerification(self) -> None:
+        """A later source without C{verify_incoming} causes no warning about C{tls.grpc.verify_incoming}."""
+        warnings = self.load("-hcl=tls { grpc { verify_incoming = true } }", '-hcl=node_name = "a"').warnings
+        self.assertNotIn("turns off", str(warnings))
+
 
 class RuleTests(ConfigurationTestCase):
     """Impossible values and combinations."""

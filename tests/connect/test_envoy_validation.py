@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock, call
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.codec.config_entry import entry_from
+from txconsul.connect import envoy_validation
 from txconsul.connect.envoy_regex import LENGTH_MAX, regex_problem
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.errors import InvalidRequest
@@ -123,6 +125,24 @@ class EntryTests(SynchronousTestCase):
         """Values of headers may have Envoy's variables."""
         value = "%DOWNSTREAM_REMOTE_ADDRESS% 5%% %REQ(x-id):3% %START_TIME(%s.%3f)%"
         self.assertEqual(problem_of(router(RequestHeaders={"Set": {"x": value}})), "")
+
+    def test_unclosedVariable(self) -> None:
+        """A header is refused if a variable in its value is not closed, also after a valid one."""
+        for value in ("%REQ(x", "%REQ(x)", "%HOSTNAME% %HOSTNAME"):
+            self.assertIn("not part of a variable", problem_of(router(RequestHeaders={"Set": {"x": value}})))
+
+    def test_manyUnclosedVariables(self) -> None:
+        """Only the first unclosed variable is examined, since each attempt reads the rest of the value."""
+        pattern, value = Mock(wraps=envoy_validation._VARIABLE), "%REQ(" * 5
+        self.patch(envoy_validation, "_VARIABLE", pattern)
+        envoy_validation.changed_header_problem("x", value)
+        self.assertEqual(pattern.mock_calls, [call.match(value, 0)])
+
+    def test_nullInPermission(self) -> None:
+        """A null in a list is also found inside the permissions of an intention's source."""
+        permission = {"Action": "allow", "HTTP": {"PathPrefix": "/"}, "JWT": {"Providers": [None]}}
+        entry = {"Kind": "service-intentions", "Name": "web", "Sources": [{"Name": "a", "Permissions": [permission]}]}
+        self.assertIn("Providers[0] is null", problem_of(entry))
 
 
 class ProxyConfigTests(SynchronousTestCase):

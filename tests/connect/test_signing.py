@@ -20,6 +20,7 @@ from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import (
     BadCertificate,
     extension,
+    is_consistent,
     read_certificate,
     read_key,
     read_request,
@@ -158,3 +159,12 @@ class RSAKeyTests(SynchronousTestCase):
 
         self.assertIsInstance(read_key(pem(47)), rsa.RSAPrivateKey)
         self.assertRaises(BadCertificate, read_key, pem(49))
+
+    def test_otherPublicExponent(self) -> None:
+        """The private exponent must be the inverse of the public one."""
+        keys = [rsa.RSAPrivateNumbers(15, 11, 47, 5, 7, 11, rsa.RSAPublicNumbers(e, 165)) for e in (3, 9)]
+        self.assertEqual([*map(is_consistent, keys)], [True, False])
+
+    def test_factorOne(self) -> None:
+        """A factor of 1 is refused, and causes no division by zero."""
+        self.assertFalse(is_consistent(rsa.RSAPrivateNumbers(11, 1, 7, 7, 0, 1, rsa.RSAPublicNumbers(3, 11))))

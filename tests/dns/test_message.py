@@ -34,6 +34,7 @@ from txconsul.dns.message import (
     format_name,
     make_name,
     read_id,
+    trim_cut_response,
     txt_data,
 )
 
@@ -254,3 +255,11 @@ class NameTests(SynchronousTestCase):
         """A long text is several strings, an empty one is one."""
         self.assertEqual(txt_data(b""), b"\0")
         self.assertEqual(txt_data(b"a" * 256), b"\xff" + b"a" * 255 + b"\1a")
+
+
+class CutResponseTests(SynchronousTestCase):
+    """Responses that are cut off."""
+
+    def test_shortHeader(self) -> None:
+        """A packet that ends inside its header is returned unchanged."""
+        self.assertEqual(trim_cut_response(b"\xff" * 11), b"\xff" * 11)

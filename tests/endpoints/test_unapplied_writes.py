@@ -101,6 +101,12 @@ class LockDelayTests(EndpointTestCase):
         self.hold(0)
         self.assertEqual(self.refusals(_endings("n", an_id(1))), (False, False))
 
+    def test_plain_write(self):
+        """A write that takes no lock is proposed behind the end of the holder's session."""
+        self.hold(1)
+        self.served.consensus.waiting = _endings("n", an_id(1))
+        self.assertIsInstance(self.call("KVS.Apply", op="set", dir_ent=DirEntry(key=b"k")), KVSRequest)
+
 
 class QueryTests(EndpointTestCase):
     """Prepared queries."""
@@ -117,6 +123,16 @@ class QueryTests(EndpointTestCase):
         self.served.consensus.waiting = [prepare("delete", one.query), prepare("update", other.query)]
         prepare("update", other.query)
         self.assertRefused("non-existent", prepare, "update", one.query)
+
+    def test_deleted_twice(self):
+        """A deletion is proposed behind another one of the same query."""
+        created = self.call(
+            "PreparedQuery.Apply", op="create", query=PreparedQuery(name="a", service=ServiceQuery(service="s"))
+        )
+        self.served.write(Command.PREPARED_QUERY, created)
+        deletion = self.call("PreparedQuery.Apply", op="delete", query=created.query)
+        self.served.consensus.waiting = [deletion]
+        self.assertEqual(self.call("PreparedQuery.Apply", op="delete", query=created.query), deletion)
 
 
 class CustomizationTests(EndpointTestCase):

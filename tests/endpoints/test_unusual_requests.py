@@ -13,6 +13,7 @@ from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntr
 from txconsul.records.config_entry.terminating_gateway import LinkedService, TerminatingGatewayConfigEntry
 from txconsul.records.event import EventPayload
 from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
+from txconsul.records.txn import TxnCheckOp, TxnNodeOp, TxnOp, TxnServiceOp
 
 READER = permitted("service_prefix:read:")
 
@@ -90,3 +91,16 @@ class NameTests(EndpointTestCase):
         """A failover target is asked once."""
         service = ServiceQuery(failover=QueryFailoverOptions(datacenters=("c", "b", "c")))
         self.assertEqual([one.datacenter for one in failover_targets(service, ["b", "c"], "a")], ["c", "b"])
+
+
+class ReadOnlyTransactionTests(EndpointTestCase):
+    """The method C{Txn.Read}."""
+
+    def test_catalog_writes(self):
+        """A write of a node, a service or a check is refused."""
+        for op in (
+            TxnOp(node=TxnNodeOp(verb="set")),
+            TxnOp(service=TxnServiceOp(verb="set")),
+            TxnOp(check=TxnCheckOp(verb="set")),
+        ):
+            self.assertIn("cannot write in a read-only", self.call("Txn.Read", ops=(op,))[0].errors[0].what)

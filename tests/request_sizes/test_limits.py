@@ -177,3 +177,14 @@ class RPCTests(SynchronousTestCase):
         self.assertRaises(BadMessage, check, [{}] * 11)
         check([{"Permissions": []}] * 8)
         self.assertRaises(BadMessage, check, [{"Permissions": []}] * 9)
+
+    def test_entryPackedTwice(self) -> None:
+        """The limits also apply inside proxy defaults, which are packed once more."""
+        self.patch(large_requests, "VALUES_MAX", 10)
+
+        def check(count):
+            entry = pack({"Config": {"a": [1] * count}})
+            check_large(CHANGE, pack(pack("proxy-defaults") + pack({"Entry": entry})))
+
+        check(10)
+        self.assertRaises(BadMessage, check, 11)

@@ -13,7 +13,7 @@ from tests.rpc_api.subscribed_store import SubscribedStore
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.door_context import AgentStatus
 from txconsul.door.read_responses import ReadResponse
-from txconsul.errors import PermissionDenied
+from txconsul.errors import PermissionDenied, RetryElsewhere
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, REFUSED_SECONDS, HealthSubscriptions
@@ -34,7 +34,7 @@ class PermissionTests(SynchronousTestCase):
     @ivar token: its authorizer.
     """
 
-    def subscribe(self, token, topic=HEALTH, responses=(), **fields):
+    def subscribe(self, token, topic=HEALTH, responses=(), refusal=None, **fields):
         self.token, self.clock = token, Clock()
         server = SimpleNamespace(
             clock=self.clock,
@@ -44,8 +44,8 @@ class PermissionTests(SynchronousTestCase):
             closing=False,
             store=SubscribedStore(5, *INSTANCES),
         )
-        methods = HealthSubscriptions(Mock(call=Mock(side_effect=[*responses, Deferred()])), server).methods
-        self.client = Client(methods)
+        door = Mock(call=Mock(side_effect=[*responses, Deferred()]), check=Mock(side_effect=refusal))
+        self.client = Client(HealthSubscriptions(door, server).methods)
         request = MESSAGES["SubscribeRequest"](Topic=topic, NamedSubject={"Key": "web"}, **fields)
         self.stream = self.client.ask(PATH, framed(request.SerializeToString()))
 
@@ -129,3 +129,8 @@ class PermissionTests(SynchronousTestCase):
         self.assertEqual(self.news(CHECK_SECONDS), ([], None))
         self.token = permitted("node:read:second service_prefix:read:")
         self.assertEqual(self.news(CHECK_SECONDS), (["-first"], None))
+
+    def test_rateLimit(self):
+        """A subscription that exceeds a rate limit ends without any instance."""
+        self.subscribe(ALLOW_ALL, refusal=RetryElsewhere())
+        self.assertEqual(self.news(), ([], "8"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
@@ -12,12 +13,17 @@ import txconsul.xds
 from tests.connect.chains import compiled
 from tests.xds.snapshots import configuration, instance, known, reach
 from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.intentions import IntentionJWTProvider, IntentionJWTRequirement
 from txconsul.records.config_entry.jwt_provider import JSONWebKeySet, JWTProviderConfigEntry, RemoteJWKS
 from txconsul.records.config_entry.mesh import MeshConfigEntry, MeshDirectionalTLSConfig, MeshTLSConfig
 from txconsul.records.mesh.intentions import Intention
+from txconsul.xds.builders.filters import http_connection_manager
+from txconsul.xds.builders.routes import header_fields
 from txconsul.xds.envoy_protobuf import URLS
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.extensions import preparing
+from txconsul.xds.output import Output
 
 
 def upstream(**fields):
@@ -94,3 +100,16 @@ class ErrorTests(SynchronousTestCase):
         """No builder raises Python's own errors for values."""
         for path in Path(txconsul.xds.__file__).parent.rglob("*.py"):
             self.assertNotRegex(path.read_text(), r"raise (Value|Key|Index|Lookup)Error", path.name)
+
+    def test_reservedRouteNames(self):
+        """A listener cannot ask for routes by a name that Envoy takes for all routes, or for a URL."""
+        out = Output(known().proxy.options, WeakValueDictionary())
+        http_connection_manager(out, "upstream", "http", "xdstp")
+        for name in ("*", "xdstp:a"):
+            self.assertRaises(BadSetting, http_connection_manager, out, "upstream", "http", name)
+
+    def test_manyHeaders(self):
+        """Added and set headers together must not exceed Envoy's limit."""
+        changes = HTTPHeaderModifiers(add={f"x-{at}": "x" for at in range(1000)})
+        self.assertEqual(len(header_fields(changes, None)["request_headers_to_add"]), 1000)
+        self.assertRaises(BadSetting, header_fields, replace(changes, set={"y": "y"}), None)

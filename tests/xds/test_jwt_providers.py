@@ -81,3 +81,20 @@ class ProviderTests(SynchronousTestCase):
         snapshot = sidecar(remote(), IntentionJWTClaimVerification(path=("",), value="x"))
         self.assertEqual(found(generated(snapshot)[LISTENER], "principals"), [])
         self.assertIn("denies everything: VerifyClaims", configuration(snapshot).problems[0])
+
+    def test_forgedClaims(self) -> None:
+        """A caller's own header with the claims of an unusable provider is removed."""
+        entry = replace(remote("/jwks"), forwarding=records.JWTForwardingConfig(header_name="x-claims"))
+        self.assertEqual(found(generated(sidecar(entry))[LISTENER], "request_mutations"), [[{"remove": "x-claims"}]])
+
+    def test_noHeaderToRemove(self) -> None:
+        """No filter removes the header of a usable provider, or one that Envoy refuses to change."""
+        for entry, header in ((remote(), "x-claims"), (remote("/jwks"), "host")):
+            snapshot = sidecar(replace(entry, forwarding=records.JWTForwardingConfig(header_name=header)))
+            self.assertNotIn("header_mutation", str(generated(snapshot)[LISTENER]))
+
+    def test_denialReported(self) -> None:
+        """A provider is reported as unusable only for a service that uses HTTP."""
+        http = sidecar(remote("/jwks"))
+        tcp = replace(http, proxy=known().proxy)
+        self.assertEqual([len(configuration(snapshot).denied) for snapshot in (http, tcp)], [1, 0])

@@ -5,16 +5,21 @@ from __future__ import annotations
 import json
 from base64 import b64decode
 from typing import Any
+from unittest.mock import MagicMock, Mock
 
 from OpenSSL import SSL, crypto
 from twisted.internet.defer import fail
 from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
+from twisted.internet.ssl import CertificateOptions
+from twisted.internet.task import Clock
 from twisted.logger import formatEvent, globalLogPublisher
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.certificates.issued import CA, CLIENT, SERVER, Files, shown
 from tests.agent.cluster.envoys import PATH, Calling
+from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.grpc.client import SingleCall
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.memory import MemoryNetwork
@@ -119,3 +124,26 @@ class GRPCTLSTests(Files):
         cluster.mend()
         cluster.advance(10)
         self.assertEqual([*calling.envoy.has.get(LISTENER, ())], [])
+
+
+class EarlyHandshakeTests(SynchronousTestCase):
+    """A handshake begins while the port serves only peers, so the client is not asked for a certificate."""
+
+    def setUp(self):
+        configuration = Mock(grpc_tls_addresses=(), limits=Mock(grpc_max_conns_per_client=10))
+        self.port = GRPCTLSPort(configuration, Mock(clock=Clock()), MagicMock())
+        self.options = Mock(options=CertificateOptions())
+        self.successResultOf(self.port.serve_peers(self.options, Mock(), "peering.example"))
+        self.early = self.port.serverConnectionForTLS(None)
+
+    def test_envoysAcceptedMeanwhile(self):
+        """The server for Envoys gets only clients whose handshake has begun with its options."""
+        envoys = Mock()
+        self.successResultOf(self.port.serve_envoys(self.options, envoys))
+        self.assertIsNone(self.port.server_for(self.early))
+        self.assertIs(self.port.server_for(self.port.serverConnectionForTLS(None)), envoys)
+
+    def test_fallback(self):
+        """A client that does not ask for the peers' name gets the fallback."""
+        self.port.fallback = Mock()
+        self.assertIs(self.port.server_for(self.early), self.port.fallback)

@@ -136,3 +136,22 @@ class SidecarPortTests(SynchronousTestCase):
         before = registrations.services(), registrations.checks()
         self.assertRaises(InvalidRequest, self.reload, {"name": "changed", "port": 70}, {**B, **moved}, C)
         self.assertEqual((registrations.services(), registrations.checks()), before)
+
+    def test_refusedReloadWithChecks(self) -> None:
+        """A refused reload removes the checks that it has added, and gives the node its check back."""
+        loader, checks = self.agent.registrations.loader, [{"id": id, "name": id, "ttl": "1h"} for id in ("old", "new")]
+        loader.reload([{"name": "kept"}], checks[:1])
+        before = self.agent.registrations.checks()
+        self.assertRaises(InvalidRequest, self.reload, {"name": "kept", "checks": checks}, *map(service, "abcdefghij"))
+        self.assertEqual(self.agent.registrations.checks(), before)
+
+    def test_requestDuringRefusedReload(self) -> None:
+        """A service that is registered during a refused reload stays, with its check."""
+        self.restart(ports=(1, 1))
+        registrations = self.agent.registrations
+        steps = registrations.loader.reload_in_steps([{"name": "first"}, A, B], ())
+        while "first" not in registrations.services():
+            next(steps)
+        self.register({"name": "late", "check": {"id": "alive", "ttl": "1h"}})
+        self.assertRaises(InvalidRequest, list, steps)
+        self.assertEqual(([*registrations.services()], [*registrations.checks()]), (["late"], ["alive"]))

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
 from tests.agent.cluster.memory_mesh import MeshTestCase
+from tests.xds.snapshots import known
+from txconsul.agent.mesh.service_queries import without_reserved_hosts
 from txconsul.xds.envoy_protobuf import LISTENER
 
 HOSTS = ["shop.example", "server.dc2.consul"]
@@ -44,3 +50,13 @@ class GatewayNameTests(MeshTestCase):
         self.gateway(kind)
         listeners = str(self.connect(kind)[0].has[LISTENER])
         self.assertEqual([name for name in ("odd", "shop") if f"leaf:{name}" in listeners], ["shop"])
+
+
+class ReservedHostTests(SynchronousTestCase):
+    """The hosts for a gateway's certificate."""
+
+    def test_otherHostsStay(self):
+        """Only a server's name is left out."""
+        queries = Mock(datacenter="dc1", sources=Mock(domain="consul"))
+        proxy, hosts = without_reserved_hosts(queries, known().proxy, HOSTS)
+        self.assertEqual((proxy.reserved_hosts, hosts), ({"server.dc2.consul"}, ("shop.example",)))

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.connect.making import NOW, authority, key
 from txconsul.agent.mesh.trusted_keys import TrustedKeys
 from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
+from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, signing_key_id
 from txconsul.records.mesh.ca import CARoot
 
 
@@ -44,3 +44,13 @@ class TrustedKeysTests(SynchronousTestCase):
         builder = signing.certificate_builder(self.root.subject, self.root.subject, self.key.public_key(), 1, NOW, 60)
         self.root = read_certificate(signing.sign(builder, self.key))
         self.assertTrue(self.covers(self.root, self.key))
+
+    def test_noRoots(self):
+        """Any certificate is covered while no root is known."""
+        self.assertTrue(TrustedKeys([]).covers(authority_key_id(read_certificate(self.link)), self.link))
+
+    def test_damagedChain(self):
+        """With an unreadable chain, only the signer's key counts."""
+        trusted = TrustedKeys([CARoot(root_cert=self.root.public_bytes(signing.Encoding.PEM).decode())])
+        signers = signing_key_id(self.root), signing_key_id(self.other)
+        self.assertEqual([trusted.covers(signer, "damaged") for signer in signers], [True, False])

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.tokens.remote_token_resolver import DISABLED_SECONDS, RemoteTokenResolver
+from txconsul.agent.tokens.remote_token_resolver import DISABLED_SECONDS, RENEWAL_SECONDS, RemoteTokenResolver
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse
@@ -19,6 +19,8 @@ from txconsul.language.go.time import pack_time
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import ACLTokenResponse
 from txconsul.records.query import Context
+from txconsul.state.machine import StateMachine
+from txconsul.state.store import Store
 
 SETTINGS = ACL(
     enabled=True,
@@ -249,3 +251,39 @@ class RemoteTokensTests(SynchronousTestCase):
         self.patch(self.servers, "call", call)
         self.failureResultOf(self.assertRaises(TokenUnresolved, tokens.authorizer, "secret").known, PermissionDenied)
         self.assertEqual(self.servers.asked, ["ACL.TokenRead", "ACL.RoleResolve"] * 2)
+
+
+class OverdueRenewalTests(SynchronousTestCase):
+    """An agent in a secondary datacenter gets no response for a cached token, and C{down_policy} is C{allow}."""
+
+    def renew(self, store: Store | None) -> Deferred[Authorizer]:
+        """Return the permissions of a request that has waited until the renewal is overdue."""
+        servers, clock = _Servers(), Clock()
+        servers.token = replace(TOKEN, roles=())
+        tokens = RemoteTokenResolver(
+            lambda *call: servers.call(*call),
+            replace(SETTINGS, down_policy="allow"),
+            "dc2",
+            "node",
+            clock.seconds,
+            lambda: 0,
+            is_proxy_token=lambda token: False,
+            asked="dc1",
+            store=store,
+            clock=clock,
+        )
+        self.successResultOf(tokens.refresh("secret"))
+        self.assertFalse(tokens.authorizer("secret").may("write", "key", "a"))
+        self.patch(servers, "call", lambda *call: Deferred())
+        clock.advance(2 * SETTINGS.token_ttl)
+        known: Deferred[None] = self.assertRaises(TokenUnresolved, tokens.authorizer, "secret").known
+        clock.advance(RENEWAL_SECONDS)
+        return known.addCallback(lambda _: tokens.authorizer("secret"))
+
+    def test_server(self) -> None:
+        """A server applies the policy."""
+        self.assertTrue(self.successResultOf(self.renew(StateMachine().store)).may("write", "key", "a"))
+
+    def test_client(self) -> None:
+        """A client agent goes on waiting, since the cause may be a rate limit."""
+        self.assertNoResult(self.renew(None))

@@ -242,3 +242,15 @@ class ACLCommandTests(SynchronousTestCase):
                 outcome = self.run_(*name, "-h")
                 self.assertEqual(outcome.status, 0)
                 self.assertIn(f"Usage: txconsul {' '.join(name)} ".encode(), outcome.out)
+
+    def test_templatesKept(self) -> None:
+        """An update without a flag for templated policies keeps them."""
+        self.assertEqual(self.templatesAfter("-description=new"), [1, 1])
+
+    def test_templatesAppendedAndReplaced(self) -> None:
+        """Templated policies cannot be appended and replaced at once, even by an empty file."""
+        for kind, field in (("role", "ID"), ("token", "AccessorID")):
+            made = self.shown("acl", kind, "create", "-name=a", "-templated-policy=builtin/nomad-server")
+            update = "acl", kind, "update", f"-id={made[field]}", "-append-templated-policy=builtin/dns"
+            for flag in ("-replace-templated-policy=builtin/dns", f"-replace-templated-policy-file={os.devnull}"):
+                self.assertIn("Cannot combine", self.run_(*update, flag).err)

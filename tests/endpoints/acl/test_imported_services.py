@@ -25,3 +25,16 @@ class ImportedTests(EndpointTestCase):
         call = "Catalog.VirtualIPForService", WRITER
         self.call(*call, service_name="db", peer_name="east")
         self.assertRefused("service:read", self.call, *call, service_name="db")
+
+    def test_virtual_ip_refused(self):
+        """A token that may read only another service does not get the virtual IP of an imported one."""
+        call = "Catalog.VirtualIPForService", permitted("service:read:web")
+        self.assertRefused("service:read", self.call, *call, service_name="db", peer_name="east")
+
+    def test_local_query(self):
+        """The permission to read imported services does not apply to a prepared query for a local one."""
+        service = NodeService(id="db", service="db", port=1, connect=ServiceConnect(native=True))
+        self.served.write(Command.REGISTER, RegisterRequest(node="n", address="a", service=service))
+        query = PreparedQuery(service=ServiceQuery(service="db", connect=True))
+        found = [self.call("PreparedQuery.ExecuteRemote", who, query=query).nodes for who in (WRITER, LOCAL_READER)]
+        self.assertEqual([*map(len, found)], [0, 1])

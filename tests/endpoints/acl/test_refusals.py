@@ -517,3 +517,8 @@ class LoginTests(_ACLTestCase):
         )
         request = METHODS["ACL.OIDCCallback"].request()
         self.assertRefused("already used", self.call, "ACL.OIDCCallback", auth=replace(request.auth, auth_method="m"))
+
+    def test_negative_index(self):
+        """An auth method is refused with a negative index, which a server that runs Consul cannot decode."""
+        method = replace(METHOD, name="other", create_index=-1)
+        self.assertRefused("CreateIndex is out of range", self.call, "ACL.AuthMethodSet", auth_method=method)

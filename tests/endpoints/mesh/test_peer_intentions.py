@@ -71,3 +71,11 @@ class StoredSourceTests(EndpointTestCase):
         self.allow("web", "east", "")
         for op in ("upsert", "delete"):
             self.assertRaises(PermissionDenied, self.prepare, op, authorizer=permitted())
+
+    def test_behind_other_deletion(self):
+        """A write does not wait for the deletion of another source."""
+        self.allow("api", "")
+        deletion = self.prepare("delete", source="api")
+        self.allow("web", "", "east")
+        self.served.consensus.waiting = [deletion]
+        self.assertEqual(self.prepare("upsert").op, "upsert")

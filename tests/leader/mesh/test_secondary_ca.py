@@ -168,6 +168,13 @@ class NoKeyIdentifierTests(TwoAuthoritiesTestCase):
         roots = root_records.with_announced([self.ordinary], self.odd, NOW)
         self.assertEqual(root_records.announced(roots), replace(self.odd, active=False))
 
+    def test_afterPromotion(self) -> None:
+        """Once a datacenter no longer signs as a secondary, only a root with a key identifier counts as announced."""
+        earlier, odd = replace(self.ordinary, active=False), replace(self.odd, active=False)
+        own = replace(self.ordinary, id="own", intermediate_certs=())
+        new = replace(own, id="new", active=False, signing_key_id="")
+        self.assertEqual(root_records.announced([earlier, odd, own, new]), new)
+
     def test_announcedBesideReplaced(self) -> None:
         """A promoted secondary can announce its own root beside such a root that an older release has replaced."""
         replaced = replace(self.odd, active=False, rotated_out_at=self.odd.not_before)

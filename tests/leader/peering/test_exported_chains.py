@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
 from txconsul.codec.json import from_json
-from txconsul.leader.peering.exports import keys, present_state, resources_of
+from txconsul.leader.peering.exports import keys, present_state, resources_of, resources_of_all
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, PeeringServiceMeta
 from txconsul.records.command import Command
@@ -140,3 +140,8 @@ class ExportedChainTests(SynchronousTestCase):
         self.export(east="web", west="shop")
         peers = {name: sorted(peers_reaching(self.here.store, name)) for name in ("web", "alias", "shop", "admin")}
         self.assertEqual(peers, {"web": ["east"], "alias": [], "shop": ["east", "west"], "admin": ["west"]})
+
+    def test_nameOfGateways(self) -> None:
+        """A service's instances are not sent if they would replace the gateways of another service at the peer."""
+        odd = "WEB-sidecar-proxy"
+        self.assertEqual(resources_of_all(("Web", odd)), [*resources_of("Web"), resources_of(odd)[1]])
