@@ -25,4 +25,6 @@ def public_names() -> Iterator[str]:
             assert owners, f"extending.md: {cell} has no {name}"
             # Another module of the row may only import it.
             origin = getattr(getattr(import_module(owners[0]), name), "__module__", "")
-            yield f"{origin if origin in owners else owners[0]}:{name}"
+            exporting = [module.__name__ for module in modules if name in getattr(module, "__all__", ())]
+            for owner in sorted({origin if origin in owners else owners[0], *exporting}):
+                yield f"{owner}:{name}"
