@@ -50,6 +50,7 @@ class SampleTests(SynchronousTestCase):
         """Changes of intentions are no fault."""
         self.assertApplies("outages/deny", "harmless_faults_are_ignored")
 
+    @long_search
     def test_failedSeeds(self):
         """Worlds that once failed."""
         for seed in failed_seeds("doctor"):
