@@ -15,8 +15,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from txconsul.children import CannotStartProgram, is_group_running, signal_group, start_program
+from txconsul.cli import posix_terminal
 from txconsul.cli.interrupts import END_SECONDS, KILL_SECONDS, POLL_SECONDS, Interrupted
-from txconsul.cli.posix_terminal import KEY_SIGNALS, SharedTerminal, poll_stop_signal
 
 assert sys.platform != "win32"
 
@@ -42,7 +42,7 @@ class Child:
         @raise CannotStartProgram: there is no such program, or it is not executable.
         """
         self._guard: subprocess.Popen[bytes] | None = None
-        self._terminal = SharedTerminal()
+        self._terminal = posix_terminal.SharedTerminal()
         try:
             self._process = start_program(words, environment, stdin=stdin, close_fds=False)
         except CannotStartProgram:
@@ -73,9 +73,9 @@ class Child:
         while self._process.returncode is None and not terminal.key_signal:
             if terminal.exists:
                 time.sleep(POLL_SECONDS)
-            terminal.poll(poll_stop_signal(self._process, os.WNOHANG if terminal.exists else 0))
+            terminal.poll(posix_terminal.poll_stop_signal(self._process, os.WNOHANG if terminal.exists else 0))
         number = terminal.key_signal or (-self.status if terminal.is_with_child else 0)
-        if number in KEY_SIGNALS:
+        if number in posix_terminal.KEY_SIGNALS:
             signal.raise_signal(number)  # after this one, the command's handler ignores further signals
             raise Interrupted(number)
         self._stop_guard()
@@ -111,7 +111,7 @@ class Child:
         """Wait at most C{seconds} for the child's process group to end, and return whether it has."""
         deadline = time.monotonic() + seconds
         while True:
-            self._terminal.poll(poll_stop_signal(self._process))
+            self._terminal.poll(posix_terminal.poll_stop_signal(self._process))
             if not is_group_running(self._process):
                 return True
             if time.monotonic() > deadline:

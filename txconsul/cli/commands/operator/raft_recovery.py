@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
+from typing import BinaryIO, cast
 
 from twisted.internet.task import Clock
 
@@ -44,7 +45,7 @@ def save_directory(call: Call, path: Path, backend_options: dict[str, str], targ
         raise Failed("The file of -save must be outside of the data directory")
     if not target.parent.is_dir() or (target.exists() and not target.is_file()):
         raise Failed(f"Cannot write {target}: -save needs a regular file in an existing directory")
-    with TemporaryFile(dir=target.parent) as state:
+    with cast(BinaryIO, TemporaryFile(dir=target.parent)) as state:
         with _open_stores(call, path, backend_options) as (directory, stores):
             node_id = load_node_id(directory.node_id) or ""
             _show_data(call, directory, stores, node_id)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import BinaryIO
+from typing import BinaryIO, cast
 
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure
@@ -58,7 +58,7 @@ def replay(log: ILogStore, snapshots: ISnapshotStore, before: int, state: Binary
 
 def save_archive(meta: SnapshotMeta, state: BinaryIO, path: Path) -> None:
     """Write the archive of a state durably, if it passes a trial restore."""
-    with TemporaryFile(dir=path.parent) as archive:
+    with cast(BinaryIO, TemporaryFile(dir=path.parent)) as archive:
         state.seek(0)
         archive.writelines(write_archive(meta, state, int(time.time())))
         archive.seek(0)
