@@ -250,7 +250,7 @@ class PropertyOverrideTests(SynchronousTestCase):
             for url, name in ((CLUSTER, DB), (ENDPOINT, DB), (ROUTE, "db"))
         )
         self.assertEqual(cluster["common_http_protocol_options"], {"idle_timeout": "3s"})
-        self.assertEqual(endpoints["policy"], {"endpoint_stale_after": "9s"})
+        self.assertEqual(endpoints["policy"]["endpoint_stale_after"], "9s")
         self.assertEqual(routes["internal_only_headers"], ["x-a"])
 
 

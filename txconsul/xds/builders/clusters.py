@@ -35,7 +35,7 @@ class Cluster(Record, frozen=True):
     @ivar limits: the thresholds of circuit breakers, by Envoy's names.
     @ivar outlier_detection: Envoy's C{OutlierDetection}; None if instances are never ejected.
     @ivar keepalive: Envoy's C{TcpKeepalive}.
-    @ivar is_target: whether it belongs to a discovery chain. Then unhealthy instances get no traffic, even if most are.
+    @ivar is_target: whether it belongs to a discovery chain. Then unhealthy instances get no traffic, even if all are.
     @ivar stat_name: the name of such a cluster in metrics and access logs, if that differs.
     """
 

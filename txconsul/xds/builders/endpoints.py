@@ -12,26 +12,34 @@ from __future__ import annotations
 from collections.abc import Sequence
 from operator import add
 
+from txconsul.connect.target_instances import health_and_weight
 from txconsul.language.duration import SECOND
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import Locality
-from txconsul.records.health import CRITICAL, PASSING, WARNING
 from txconsul.steps import Steps
 from txconsul.xds.admin_address import AdminAddress
 from txconsul.xds.builders.addresses import address, is_ip, lookup_family
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.builders.locality import DISTANCES, NO_LOCALITY, distance, priority_fields
-from txconsul.xds.envoy_protobuf import ENDPOINT, Message, duration, prebuilt
+from txconsul.xds.envoy_protobuf import ENDPOINT, Message, declare, duration, prebuilt
 from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output
 
 #: How often a host name is resolved.
 _LOOKUP_SECONDS = 10
-#: The highest weight in a valid registration. Envoy rejects a cluster whose weights add up to more than 32 bits.
-_WEIGHT_MAX = 65_535
 _INSTANCES_PER_STEP = 200
+
+declare("""
+ClusterLoadAssignment: 4 policy LoadAssignmentPolicy
+LoadAssignmentPolicy: 3 overprovisioning_factor UInt32Value
+""")
+
+#: Envoy multiplies the share of healthy endpoints by this percentage, by default 140. While the result is below 100 %,
+#: it sends the rest to the next priority or failover target, and may send it to unhealthy endpoints ("panic mode").
+#: With this factor, one healthy endpoint in 100,000 gets all traffic.
+_ONLY_HEALTHY = {"policy": prebuilt("LoadAssignmentPolicy", {"overprovisioning_factor": 10_000_000})}
 
 
 class Instances(Record, frozen=True):
@@ -99,7 +107,7 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
     names, has_ips = [endpoint for group in by_name for endpoint in group], any(by_ip)
     healthy_names = [endpoint for endpoint in names if endpoint["health_status"] == "HEALTHY"]
     if not names or (has_ips and not healthy_names):
-        out.add(ENDPOINT, load_assignment(cluster, *by_ip))
+        out.add(ENDPOINT, load_assignment(cluster, *by_ip) | _ONLY_HEALTHY)
         return {"type": "EDS", "eds_cluster_config": {"eds_config": config_source(out.options.fetch_timeout)}}
     uses_all = has_ips or instances.resolves_all_names
     used = map(add, by_name, by_ip) if uses_all else [(healthy_names or names)[:1]]
@@ -108,7 +116,7 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
         "type": kind,
         "dns_refresh_rate": duration(_LOOKUP_SECONDS * SECOND),
         "dns_lookup_family": lookup_family(kind, out.options.dual_stack, "V4_PREFERRED" if has_ips else "V4_ONLY"),
-        "load_assignment": load_assignment(cluster, *used),
+        "load_assignment": load_assignment(cluster, *used) | _ONLY_HEALTHY,
     }
 
 
@@ -130,7 +138,7 @@ def fixed_endpoint(cluster: str, target: Message, *fallbacks: Message) -> Messag
 
 
 def load_assignment(cluster: str, *groups: list[Message]) -> Message:
-    """Envoy's C{ClusterLoadAssignment}. The first group with a healthy endpoint gets all traffic."""
+    """Return Envoy's C{ClusterLoadAssignment}, with a priority for each group."""
     return {"cluster_name": cluster, **priority_fields(groups)}
 
 
@@ -146,16 +154,6 @@ def host_and_port(instance: CheckServiceNode, *, use_wan: bool) -> tuple[str, in
     if tagged is None or not (tagged.address or tagged.port):
         return service.address or node_host, service.port
     return tagged.address or node_host, tagged.port or service.port
-
-
-def health_and_weight(instance: CheckServiceNode, *, only_passing: bool) -> tuple[bool, int]:
-    """Whether an instance gets traffic, and its share."""
-    assert instance.service is not None
-    statuses = {check.status for check in instance.checks or ()}
-    weights = instance.service.weights
-    weight = 1 if weights is None else weights.warning if WARNING in statuses else weights.passing
-    is_healthy = statuses <= {PASSING} if only_passing else CRITICAL not in statuses
-    return is_healthy and weight > 0, min(max(1, weight), _WEIGHT_MAX)
 
 
 def _endpoint(instance: CheckServiceNode, host: str, port: int, group: Instances) -> Message:

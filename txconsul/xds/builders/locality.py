@@ -12,17 +12,11 @@ from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import Locality
 from txconsul.xds.envoy_protobuf import Message, declare
 
-declare("""
-ClusterLoadAssignment: 4 policy LoadAssignmentPolicy
-LoadAssignmentPolicy: 3 overprovisioning_factor UInt32Value
-LocalityLbEndpoints: 5 priority uint32
-""")
+declare("LocalityLbEndpoints: 5 priority uint32")
 
 NO_LOCALITY = "PrioritizeByLocality has no effect, because neither the proxy nor its node has a locality"
 #: The distances between two localities.
 DISTANCES = SAME_ZONE, SAME_REGION, ELSEWHERE = range(3)
-#: In percent. With it, a priority gets all traffic while one in a thousand of its instances is healthy.
-_OVERPROVISIONING = 100_000
 _UNKNOWN = Locality()
 
 
@@ -47,10 +41,7 @@ def distance(proxy: Locality, instance: CheckServiceNode) -> int:
 def priority_fields(by_distance: Iterable[list[Message]]) -> Message:
     """The fields of a C{ClusterLoadAssignment} with a priority for each group. Envoy needs them without gaps."""
     groups = [group for group in by_distance if group] or [[]]
-    return {
-        "endpoints": [{"lb_endpoints": group, "priority": at or None} for at, group in enumerate(groups)],
-        "policy": {"overprovisioning_factor": _OVERPROVISIONING} if len(groups) > 1 else None,
-    }
+    return {"endpoints": [{"lb_endpoints": group, "priority": at or None} for at, group in enumerate(groups)]}
 
 
 def order_by_region(targets: Mapping[str, set[str]], own: str, preferred: Sequence[str]) -> tuple[str, ...]:

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.target_instances import health_and_weight
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import PeeringServiceMeta, Upstream
@@ -33,7 +34,7 @@ from txconsul.xds.builders.clusters import (
     outlier_detection,
 )
 from txconsul.xds.builders.custom_resources import add_custom_cluster, add_custom_listener, parse_setting
-from txconsul.xds.builders.endpoints import Instances, add_endpoints, health_and_weight
+from txconsul.xds.builders.endpoints import Instances, add_endpoints
 from txconsul.xds.builders.filters import gateway_connection_manager, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.forwarded_callers import without_added_header
 from txconsul.xds.builders.path_normalization import confined
