@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from math import inf
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -29,25 +28,18 @@ from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.cached_token import CachedToken, OriginalToken
 from txconsul.agent.tokens.link_cache import (
     SECONDS_MIN,
-    LinkCache,
-    policy_ids_of,
-    role_ids_of,
-    sorted_by_id,
-    usual_forms,
 )
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions
+from txconsul.agent.tokens.token_fetcher import ANY_SERVER, TokenFetcher, is_refusal
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import Ask
-from txconsul.door.method_registry import call_method
-from txconsul.door.token_resolver import ACLNotFound, RootDenied
-from txconsul.endpoints.acl import queries, tokens
+from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import (
     ACLDisabled,
     DatacenterUnreachable,
     NoPathToDatacenter,
-    PermissionDenied,
     TooManyRequests,
     TxconsulError,
     Unavailable,
@@ -56,17 +48,12 @@ from txconsul.errors import (
 )
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
-from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
+from txconsul.records.acl.objects import ACLPolicy
 from txconsul.records.acl.requests import (
-    BY_SECRET,
-    ACLPolicyBatchGetRequest,
-    ACLRoleBatchGetRequest,
-    ACLTokenGetRequest,
     ACLTokenResponse,
 )
 from txconsul.records.memory_size import memory_size
-from txconsul.records.query import Context, QueryOptions
+from txconsul.records.query import QueryOptions
 from txconsul.records.secrets import same_secret
 from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
@@ -88,14 +75,10 @@ UNKNOWN_ACCESSOR = "primary-dc-down"
 #: A server passes an unchanged token on to the others this often, since they may have been restarted.
 SHARE_SECONDS = 600.0
 _UNKNOWN_BYTES = 1500
-#: Servers may refuse to decode the request for a longer secret. That must not count as an outage.
-_SECRET_LENGTH_MAX = 32 << 10
 #: Seconds after a failed request within which the next one for a stored token makes no request of a client wait.
 STILL_DOWN_SECONDS = 5.0
 #: The values of C{down_policy} that extend the cache.
 EXTENDING = ("extend-cache", "async-cache")
-#: A follower may respond, too.
-_ANY_SERVER = QueryOptions(allow_stale=True)
 
 
 class RemoteTokenResolver:
@@ -140,7 +123,6 @@ class RemoteTokenResolver:
         self._ask = ask
         self._settings = settings
         self._datacenter = datacenter
-        self._token_datacenter = asked or datacenter
         self._node = node
         self._seconds = seconds
         self._expired_version = 0
@@ -154,19 +136,7 @@ class RemoteTokenResolver:
             ),
         )
         self._waiting: dict[str, list[Deferred[None]]] = {}
-        self._policies: LinkCache[ACLPolicy] = LinkCache(
-            "acl_policies",
-            budget,
-            settings.policy_ttl,
-            lambda id: store.tables.acl.policies.rows.get(digits(id)) if store else None,
-        )
-        self._roles: LinkCache[ACLRole] = LinkCache(
-            "acl_roles",
-            budget,
-            settings.role_ttl,
-            # without links to deleted policies: the primary refuses a request for those
-            lambda id: store.acl_policies.role(id)[1] if store else None,
-        )
+        self._fetcher = TokenFetcher(settings, datacenter, asked or datacenter, seconds, store, budget)
         self._decisions = AuthorizerCache(self._cache)
         self._recovery = ""
         #: In a client agent: called with the accessor ID of a token that is used, and that no server has seen lately.
@@ -175,8 +145,6 @@ class RemoteTokenResolver:
         self._shared = shared
         self._stored = stored
         self._clock = clock
-        #: Whether tokens come from another datacenter. A client agent sees that in the responses.
-        self._asks_primary = self._token_datacenter != datacenter
         #: The tokens whose request takes so long that their stored permissions or C{down_policy} count meanwhile.
         self._overdue: set[str] = set()
         if stored is not None:
@@ -238,7 +206,7 @@ class RemoteTokenResolver:
                 is_down = cached is not None and cached.is_stored and now < cached.until + STILL_DOWN_SECONDS
                 timer = self._stored.clock.callLater(0 if is_down else TRY_SECONDS, self._on_overdue, token)
                 resolution.addBoth(_cancel_timer, timer)
-            if cached is not None and self._clock is not None and self._asks_primary:
+            if cached is not None and self._clock is not None and self._fetcher.asks_primary:
                 resolution.addBoth(_cancel_timer, self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token))
                 if self._store is None and self._shared is not None:
                     timer = self._clock.callLater(SLOW_RENEWAL_SECONDS, self._shared.renew_if_outdated, token)
@@ -268,7 +236,7 @@ class RemoteTokenResolver:
 
     def resolve_with(self, ask: Ask, token: str) -> Deferred[None]:
         """Request a token in another way than usual, and cache it. A failure changes nothing."""
-        return Deferred.fromCoroutine(self._resolve(ask, token, _ANY_SERVER))
+        return Deferred.fromCoroutine(self._resolve(ask, token, ANY_SERVER))
 
     def without_servers(self, token: str) -> TokenAuthorizer:
         """The permissions that C{down_policy} gives to a token while no server can be reached."""
@@ -300,7 +268,7 @@ class RemoteTokenResolver:
         if self._use_stored(token) is not None:
             return True
         # A client agent also waits so long at a rate limit. Any caller can reach that, so it must not allow anything.
-        if not self._asks_primary or (self._store is None and self._settings.down_policy == "allow"):
+        if not self._fetcher.asks_primary or (self._store is None and self._settings.down_policy == "allow"):
             return False
         self._on_resolve_failed(Failure(Unavailable("the primary datacenter has not responded in time")), token)
         return True
@@ -319,7 +287,7 @@ class RemoteTokenResolver:
     async def renew_stored(self, token: str) -> None:
         """Request a stored token again, since it may be deleted. Only its refusal deletes it from the disk."""
         with suppress(TxconsulError):
-            await self._resolve(self._ask, token, _ANY_SERVER)
+            await self._resolve(self._ask, token, ANY_SERVER)
 
     def _has_stored(self, token: str) -> bool:
         return self._stored is not None and self._stored.has(token)
@@ -353,7 +321,7 @@ class RemoteTokenResolver:
                 await self._renew(token)
                 return
             except TxconsulError as error:
-                if _is_refusal(error) or ACLDisabled.text in str(error) or self._stored.seconds_to_try <= 0:
+                if is_refusal(error) or ACLDisabled.text in str(error) or self._stored.seconds_to_try <= 0:
                     raise
             await deferLater(self._stored.clock, TRY_SECONDS / 4)
         await self._renew(token)
@@ -370,7 +338,7 @@ class RemoteTokenResolver:
             unresolved.known.addErrback(lambda _: None)
         except ACLNotFound:
             return None
-        original = self._with_replicated(original)
+        original = self._fetcher.with_replicated(original)
         response = ACLTokenResponse(
             token=original.token, expanded_roles=original.roles, expanded_policies=original.policies
         )
@@ -380,7 +348,7 @@ class RemoteTokenResolver:
         try:
             await self._resolve(self._ask, secret, QueryOptions(), share=False)  # a follower may lack the change
         except TxconsulError as error:
-            if _is_refusal(error):
+            if is_refusal(error):
                 self._cache.pop(secret)
 
     async def token_changed(self, accessor: str) -> None:
@@ -397,26 +365,20 @@ class RemoteTokenResolver:
         cached = self._cache.get(presented)
         return None if cached is None else cached.original
 
-    def _with_replicated(self, original: OriginalToken) -> OriginalToken:
-        """A token with the replicated roles and policies, which may have changed since it was cached."""
-        roles = self._roles.newest(role_ids_of(original.token), original.roles)
-        policies = self._policies.newest(usual_forms(policy_ids_of(original.token, roles)), original.policies)
-        return original._replace(roles=roles, policies=policies)
-
     async def _renew(self, presented: str) -> None:
         """Update a token that is not cached or is outdated."""
         cached = self._cache.get(presented)
         is_valid = cached is not None and cached.policy_version >= self._expired_version
         if is_valid and cached is not None and cached.original is not None and self._seconds() < cached.until:
-            current = self._with_replicated(cached.original)  # only policies or roles have changed
-            if self._roles.has_all(role_ids_of(current.token)) and self._policies.has_all(policy_ids_of(*current[:2])):
+            current = self._fetcher.with_replicated(cached.original)  # only policies or roles have changed
+            if self._fetcher.is_replicated(current):
                 self._accept(presented, current, cached.until)
                 return
         try:
-            await self._resolve(self._ask, presented, _ANY_SERVER)
+            await self._resolve(self._ask, presented, ANY_SERVER)
         except TxconsulError as error:
             is_known = cached is not None and cached.authorizer.accessor != UNKNOWN_ACCESSOR
-            if is_known and _is_refusal(error):
+            if is_known and is_refusal(error):
                 self._share(presented)
             is_known = is_known or self._has_stored(presented)
             if is_known or not self._is_primary_down(error) or not await self._take_shared(presented):
@@ -424,7 +386,7 @@ class RemoteTokenResolver:
 
     def _is_primary_down(self, error: TxconsulError) -> bool:
         if self._store is not None:  # a server asks only the primary
-            return not _is_refusal(error) and ACLDisabled.text not in str(error)
+            return not is_refusal(error) and ACLDisabled.text not in str(error)
         return any(kind.text in str(error) for kind in (DatacenterUnreachable, NoPathToDatacenter))
 
     async def _take_shared(self, presented: str) -> bool:
@@ -437,7 +399,7 @@ class RemoteTokenResolver:
         now, copy = self._seconds(), found.value
         links = tuple(copy.expanded_roles or ()), tuple(copy.expanded_policies or ())
         original = OriginalToken(found.value.token, *links, now - found.last_contact, now)
-        await self._store_and_accept(presented, self._with_replicated(original))
+        await self._store_and_accept(presented, self._fetcher.with_replicated(original))
         return True
 
     def _share(self, presented: str) -> None:
@@ -454,9 +416,9 @@ class RemoteTokenResolver:
         @param uses_cache: whether cached roles and policies count.
         """
         try:
-            token, roles, policies = await self._fetch(ask, presented, options, uses_cache)
+            token, roles, policies = await self._fetcher.fetch(ask, presented, options, uses_cache)
         except TxconsulError as error:
-            if self._stored is not None and _is_refusal(error):
+            if self._stored is not None and is_refusal(error):
                 await self._stored.delete(presented)
                 self._cache.pop(presented)
             raise
@@ -467,38 +429,6 @@ class RemoteTokenResolver:
         elif share:
             self._share(presented)
         await self._store_and_accept(presented, original)
-
-    async def _fetch(
-        self, ask: Ask, presented: str, options: QueryOptions, uses_cache: bool
-    ) -> tuple[ACLToken, tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
-        if len(presented) > _SECRET_LENGTH_MAX:
-            raise ACLNotFound()
-        secret = presented or ANONYMOUS_SECRET
-        request = ACLTokenGetRequest(
-            datacenter=self._token_datacenter, token_id=secret, token_id_type=BY_SECRET, options=options
-        )
-        response = (await call_method(ask, tokens.token, request, Context(token=presented, source="acl"))).value
-        token = response.token
-        if token is None:
-            raise ACLNotFound()
-        if response.source_datacenter and self._store is None:
-            self._asks_primary = response.source_datacenter != self._datacenter
-        if token.local and response.source_datacenter not in ("", self._datacenter):
-            raise PermissionDenied(
-                f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
-            )
-        try:
-            return token, *await self._fetch_links(ask, token, presented, options, uses_cache)
-        except PermissionDenied:
-            if not uses_cache:
-                raise
-        # Servers refuse all links if the token has lost one of them, which a cached role may still name.
-        try:
-            return await self._fetch(ask, presented, options, uses_cache=False)
-        except TxconsulError as error:
-            if _is_refusal(error):
-                raise
-        raise PermissionDenied()  # down_policy must not extend what the token has lost
 
     async def _store_and_accept(self, presented: str, original: OriginalToken) -> None:
         """Store new permissions before they apply, so that no restart brings wider ones back."""
@@ -533,40 +463,6 @@ class RemoteTokenResolver:
             key_lists=self._settings.enable_key_list_policy,
         )
 
-    async def _fetch_links(
-        self, ask: Ask, token: ACLToken, presented: str, options: QueryOptions, uses_cache: bool
-    ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
-        """Return the roles and policies of a token. They are requested unless they were cached recently."""
-        context = Context(token=presented, source="acl")
-        now, options = (self._seconds(), _ANY_SERVER) if uses_cache else (inf, options)
-        roles, ids = self._roles.look_up(role_ids_of(token), now)
-        if ids:
-            role_request = ACLRoleBatchGetRequest(
-                datacenter=self._token_datacenter, token=context.token, options=options, role_ids=ids
-            )
-            role_reply = await call_method(ask, queries.resolve_roles, role_request, context)
-            roles |= self._roles.store(ids, role_reply.value, self._seconds())
-        linked = policy_ids_of(token, sorted_by_id(roles))
-        try:
-            return sorted_by_id(roles), await self._fetch_policies(ask, usual_forms(linked), context, options, now)
-        except PermissionDenied:
-            if usual_forms(linked) == linked:
-                raise
-        # An update by Consul or an earlier release may have stored an ID in upper case.
-        return sorted_by_id(roles), await self._fetch_policies(ask, linked, context, options, now)
-
-    async def _fetch_policies(
-        self, ask: Ask, wanted: list[str], context: Context, options: QueryOptions, now: float
-    ) -> tuple[ACLPolicy, ...]:
-        policies, ids = self._policies.look_up(wanted, now)
-        if ids:
-            request = ACLPolicyBatchGetRequest(
-                datacenter=self._token_datacenter, token=context.token, options=options, policy_ids=ids
-            )
-            reply = await call_method(ask, queries.resolve_policies, request, context)
-            policies |= self._policies.store(ids, reply.value, self._seconds())
-        return sorted_by_id(policies)
-
     def _until(self, seconds: float) -> float:
         return self._seconds() + max(seconds if self._cache.budget.bytes_max else 0.0, SECONDS_MIN)
 
@@ -584,7 +480,7 @@ class RemoteTokenResolver:
         reason.trap(TxconsulError)
         drop_frames(reason)
         message = str(reason.value)
-        if _is_refusal(reason.value):
+        if is_refusal(reason.value):
             self._cache.pop(token)
             return Failure(ACLNotFound()) if is_acl_not_found(message) else reason
         if ACLDisabled.text in message:
@@ -601,7 +497,7 @@ class RemoteTokenResolver:
         if cached is None or authorizer.accessor == UNKNOWN_ACCESSOR:  # briefly: the token works when a server is back
             self._put(token, CachedToken(authorizer, now, self._until(SECONDS_MIN), None, version, None))
         elif cached.original is not None:
-            self._accept(token, self._with_replicated(cached.original))
+            self._accept(token, self._fetcher.with_replicated(cached.original))
         else:
             self._put(
                 token,
@@ -613,7 +509,3 @@ class RemoteTokenResolver:
 def _cancel_timer(result: Failure | None, timer: IDelayedCall) -> Failure | None:
     cancel(timer)
     return result
-
-
-def _is_refusal(error: BaseException | None) -> bool:
-    return isinstance(error, PermissionDenied) or is_acl_not_found(error) or RootDenied.text in str(error)

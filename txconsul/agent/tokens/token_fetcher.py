@@ -1,0 +1,161 @@
+"""Requests a token from the servers, with those of its roles and policies that are neither replicated nor cached."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import TYPE_CHECKING
+
+from txconsul.agent.tokens.cached_token import OriginalToken
+from txconsul.agent.tokens.link_cache import LinkCache, policy_ids_of, role_ids_of, sorted_by_id, usual_forms
+from txconsul.configuration.sections.cluster import ACL
+from txconsul.door.door_context import Ask
+from txconsul.door.method_registry import call_method
+from txconsul.door.token_resolver import ACLNotFound, RootDenied
+from txconsul.endpoints.acl import queries, tokens
+from txconsul.errors import PermissionDenied, TxconsulError, is_acl_not_found
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
+from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
+from txconsul.records.acl.requests import (
+    BY_SECRET,
+    ACLPolicyBatchGetRequest,
+    ACLRoleBatchGetRequest,
+    ACLTokenGetRequest,
+)
+from txconsul.records.query import Context, QueryOptions
+from txconsul.sized_cache import Budget
+from txconsul.state.db.uuid_keys import digits
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: A follower may respond, too.
+ANY_SERVER = QueryOptions(allow_stale=True)
+#: Servers may refuse to decode the request for a longer secret. That must not count as an outage.
+_SECRET_LENGTH_MAX = 32 << 10
+
+
+class TokenFetcher:
+    """
+    Requests tokens, and caches their roles and policies.
+
+    @param datacenter: this agent's.
+    @param token_datacenter: the datacenter that has the tokens.
+    @param seconds: monotonic.
+    @param store: that of a server: policies and roles are replicated to every datacenter.
+    @ivar asks_primary: whether tokens come from another datacenter. A client agent sees that in the responses.
+    """
+
+    def __init__(
+        self,
+        settings: ACL,
+        datacenter: str,
+        token_datacenter: str,
+        seconds: Callable[[], float],
+        store: Store | None,
+        budget: Budget,
+    ) -> None:
+        self.asks_primary = token_datacenter != datacenter
+        self._datacenter = datacenter
+        self._token_datacenter = token_datacenter
+        self._seconds = seconds
+        self._store = store
+        self._policies: LinkCache[ACLPolicy] = LinkCache(
+            "acl_policies",
+            budget,
+            settings.policy_ttl,
+            lambda id: store.tables.acl.policies.rows.get(digits(id)) if store else None,
+        )
+        self._roles: LinkCache[ACLRole] = LinkCache(
+            "acl_roles",
+            budget,
+            settings.role_ttl,
+            # without links to deleted policies: the primary refuses a request for those
+            lambda id: store.acl_policies.role(id)[1] if store else None,
+        )
+
+    def with_replicated(self, original: OriginalToken) -> OriginalToken:
+        """Return a token with the replicated roles and policies, which may have changed since it was cached."""
+        roles = self._roles.newest(role_ids_of(original.token), original.roles)
+        policies = self._policies.newest(usual_forms(policy_ids_of(original.token, roles)), original.policies)
+        return original._replace(roles=roles, policies=policies)
+
+    def is_replicated(self, original: OriginalToken) -> bool:
+        """Return whether this server has replicated all roles and policies of a token."""
+        return self._roles.has_all(role_ids_of(original.token)) and self._policies.has_all(policy_ids_of(*original[:2]))
+
+    async def fetch(
+        self, ask: Ask, presented: str, options: QueryOptions, uses_cache: bool
+    ) -> tuple[ACLToken, tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
+        """
+        Request a token, and return it with its roles and policies.
+
+        @param uses_cache: whether cached roles and policies count.
+        """
+        if len(presented) > _SECRET_LENGTH_MAX:
+            raise ACLNotFound()
+        secret = presented or ANONYMOUS_SECRET
+        request = ACLTokenGetRequest(
+            datacenter=self._token_datacenter, token_id=secret, token_id_type=BY_SECRET, options=options
+        )
+        response = (await call_method(ask, tokens.token, request, Context(token=presented, source="acl"))).value
+        token = response.token
+        if token is None:
+            raise ACLNotFound()
+        if response.source_datacenter and self._store is None:
+            self.asks_primary = response.source_datacenter != self._datacenter
+        if token.local and response.source_datacenter not in ("", self._datacenter):
+            raise PermissionDenied(
+                f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
+            )
+        try:
+            return token, *await self._fetch_links(ask, token, presented, options, uses_cache)
+        except PermissionDenied:
+            if not uses_cache:
+                raise
+        # Servers refuse all links if the token has lost one of them, which a cached role may still name.
+        try:
+            return await self.fetch(ask, presented, options, uses_cache=False)
+        except TxconsulError as error:
+            if is_refusal(error):
+                raise
+        raise PermissionDenied()  # down_policy must not extend what the token has lost
+
+    async def _fetch_links(
+        self, ask: Ask, token: ACLToken, presented: str, options: QueryOptions, uses_cache: bool
+    ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
+        """Return the roles and policies of a token. They are requested unless they were cached recently."""
+        context = Context(token=presented, source="acl")
+        now, options = (self._seconds(), ANY_SERVER) if uses_cache else (inf, options)
+        roles, ids = self._roles.look_up(role_ids_of(token), now)
+        if ids:
+            role_request = ACLRoleBatchGetRequest(
+                datacenter=self._token_datacenter, token=context.token, options=options, role_ids=ids
+            )
+            role_reply = await call_method(ask, queries.resolve_roles, role_request, context)
+            roles |= self._roles.store(ids, role_reply.value, self._seconds())
+        linked = policy_ids_of(token, sorted_by_id(roles))
+        try:
+            return sorted_by_id(roles), await self._fetch_policies(ask, usual_forms(linked), context, options, now)
+        except PermissionDenied:
+            if usual_forms(linked) == linked:
+                raise
+        # An update by Consul or an earlier release may have stored an ID in upper case.
+        return sorted_by_id(roles), await self._fetch_policies(ask, linked, context, options, now)
+
+    async def _fetch_policies(
+        self, ask: Ask, wanted: list[str], context: Context, options: QueryOptions, now: float
+    ) -> tuple[ACLPolicy, ...]:
+        policies, ids = self._policies.look_up(wanted, now)
+        if ids:
+            request = ACLPolicyBatchGetRequest(
+                datacenter=self._token_datacenter, token=context.token, options=options, policy_ids=ids
+            )
+            reply = await call_method(ask, queries.resolve_policies, request, context)
+            policies |= self._policies.store(ids, reply.value, self._seconds())
+        return sorted_by_id(policies)
+
+
+def is_refusal(error: BaseException | None) -> bool:
+    """Return whether an error says that a server has refused a token."""
+    return isinstance(error, PermissionDenied) or is_acl_not_found(error) or RootDenied.text in str(error)
