@@ -8,10 +8,11 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.chains import HTTP, compiled
-from tests.xds.snapshots import LEAF, configuration, found, generated, known, reach
-from txconsul.records.catalog.services import ExposeConfig, ExposePath
+from tests.xds.snapshots import LEAF, configuration, found, generated, known, proxy_of, reach
+from txconsul.records.catalog.services import ConnectProxyConfig, ExposeConfig, ExposePath, NodeService
 from txconsul.xds.envoy_protobuf import LISTENER, ROUTE
 from txconsul.xds.kinds.ingress_gateway import IngressGateway
+from txconsul.xds.kinds.mesh_gateway import MeshGateway
 
 TIMEOUTS = [f"{name}_timeout_ms" for name in ("local_connect", "local_request", "local_idle", "handshake", "connect")]
 
@@ -40,6 +41,19 @@ class TimeoutTests(SynchronousTestCase):
         config = {"local_idle_timeout_ms": 2000}
         snapshot = known(config=config, expose=expose, mode="transparent", mutual_tls_mode="permissive")
         self.assertEqual(found(generated(snapshot)[LISTENER], "idle_timeout"), ["2s"] * 3)
+
+    def test_idleAtCaller(self) -> None:
+        """An idle timeout above Envoy's hour also applies to upstreams, which would otherwise end the connection."""
+        for milliseconds, expected in ((3_600_000, ["3600s"]), (3_601_000, ["3601s"] * 2), (0, ["0s"] * 2)):
+            snapshot = known(reach(compiled("db")), config={"local_idle_timeout_ms": milliseconds})
+            self.assertEqual(found(generated(snapshot)[LISTENER], "idle_timeout"), expected)
+
+    def test_idleAtGateway(self) -> None:
+        """A gateway applies such a timeout too, and does not name it as unused."""
+        config = ConnectProxyConfig(config={"local_idle_timeout_ms": 7_200_000})
+        gateway = MeshGateway(proxy=proxy_of(NodeService(kind="mesh-gateway", service="way", port=1, proxy=config)))
+        self.assertEqual(found(generated(gateway)[LISTENER], "idle_timeout"), ["7200s"])
+        self.assertFalse(configuration(gateway).missing)
 
     def test_resolvers(self) -> None:
         """A route's own timeout comes first. Splits with requests share the longest."""

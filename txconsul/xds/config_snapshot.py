@@ -71,6 +71,7 @@ def make_proxy(
         mesh=mesh,
         fetch_timeout=settings.fetch_timeout,
         max_request_headers_kb=settings.max_request_headers_kb,
+        long_idle_timeout=settings.long_idle_timeout,
         access_logs=usable_access_logs(service.proxy.access_logs)[0],
         envoy_api=envoy_api,
         dual_stack=dual_stack,

@@ -15,7 +15,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from txconsul.connect.envoy_validation import UINT32_MAX, header_problem
-from txconsul.language.duration import parse_duration
+from txconsul.language.duration import SECOND, parse_duration
 from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.config_entry.service_defaults import HEADERS_KB_MAX
 from txconsul.records.weak_decode import folded, plain_name, read_value, spellings, unwrap_block
@@ -96,6 +96,12 @@ class ProxySettings(NamedTuple):
     problems: list[str]
     unused: list[str]
 
+    @property
+    def long_idle_timeout(self) -> int | None:
+        """Return the idle timeout if it exceeds Envoy's hour, after which any proxy on the way ends a connection."""
+        timeout = self.local_idle_timeout
+        return None if timeout is None or 0 < timeout <= 3600 * SECOND else timeout
+
 
 class UpstreamSettings(NamedTuple):
     """
@@ -154,7 +160,7 @@ def unused_timeouts(config: ProxySettings, kind: str) -> list[str]:
         names = {
             "local_connect_timeout_ms": config.local_connect_timeout,
             "local_request_timeout_ms": config.local_request_timeout,
-            "local_idle_timeout_ms": config.local_idle_timeout,
+            "local_idle_timeout_ms": None if config.long_idle_timeout else config.local_idle_timeout,
             "handshake_timeout_ms": config.handshake_timeout,
         }
     if kind not in ("mesh-gateway", "terminating-gateway"):

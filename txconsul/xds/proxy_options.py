@@ -18,6 +18,7 @@ class ProxyOptions(Record, frozen=True):
     @ivar default_allow: the decision if no intention matches.
     @ivar fetch_timeout: how long Envoy waits for endpoints and routes, in ns; 0 for no limit, None for its default.
     @ivar max_request_headers_kb: None for Envoy's default.
+    @ivar long_idle_timeout: for all TCP connections, if it exceeds Envoy's default; in ns, 0 for no limit.
     @ivar access_logs: None if there are none.
     @ivar dual_stack: whether its agent is bound to an IPv6 address. Then the defaults are those of both families.
     @ivar tracing: the user's C{Tracing} for HTTP listeners. C{ConfigSnapshot.configure} sets it, and C{extensions}.
@@ -29,6 +30,7 @@ class ProxyOptions(Record, frozen=True):
     mesh: MeshConfigEntry
     fetch_timeout: int | None
     max_request_headers_kb: int | None
+    long_idle_timeout: int | None = None
     access_logs: AccessLogsConfig | None = None
     envoy_api: EnvoyAPI = NOT_INSTALLED
     dual_stack: bool = False

@@ -38,8 +38,10 @@ def tcp_proxy(out: Output, stat_prefix: str, cluster: str = _NOWHERE, idle_timeo
     """
     A TCP proxy. By default it closes connections, so that a client still sees an open port.
 
-    @param idle_timeout: in ns; 0 for no limit, None for Envoy's default.
+    @param idle_timeout: in ns; 0 for no limit, None for that of all the proxy's connections.
     """
+    if idle_timeout is None:
+        idle_timeout = out.options.long_idle_timeout
     return envoy_filter(
         "network.tcp_proxy",
         "TcpProxy",
