@@ -1,15 +1,19 @@
-"""A name that Envoy or the CA would refuse does not harm the other services of a gateway."""
+"""A name that Envoy or the CA would refuse, or that is not yet signed, does not harm a gateway's other services."""
 
 from __future__ import annotations
 
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
+from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.memory_mesh import MeshTestCase
+from tests.xds.envoy import Envoy
 from tests.xds.snapshots import known
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.service_queries import without_reserved_hosts
-from txconsul.xds.envoy_protobuf import LISTENER
+from txconsul.errors import Unavailable
+from txconsul.xds.envoy_protobuf import LISTENER, SECRET
 
 HOSTS = ["shop.example", "server.dc2.consul"]
 
@@ -50,6 +54,50 @@ class GatewayNameTests(MeshTestCase):
         self.gateway(kind)
         listeners = str(self.connect(kind)[0].has[LISTENER])
         self.assertEqual([name for name in ("odd", "shop") if f"leaf:{name}" in listeners], ["shop"])
+
+
+class AddedHostTests(MeshTestCase):
+    """A gateway has a certificate for one host, and gets another host while the authority does not sign."""
+
+    def publish(self, kind: str, *hosts: str) -> None:
+        """Set the hosts of a gateway."""
+        if kind == "ingress-gateway":
+            listener = {"Port": 81, "Protocol": "http", "Services": [{"Name": "shop", "Hosts": hosts}]}
+        else:
+            listener = {"Name": "a", "Port": 81, "Protocol": "http"}
+            rules = [{"Services": [{"Name": "shop"}]}]
+            self.write("http-route", "shop", Parents=[{"Name": kind}], Hostnames=hosts, Rules=rules)
+        self.write(kind, kind, TLS={"Enabled": True}, Listeners=[listener])
+        self.cluster.advance(5)
+
+    def hosts_of(self, envoy: Envoy) -> set[str]:
+        """Return the example hosts in the certificates of an Envoy."""
+        chains = [one["tls_certificate"] for one in envoy.has[SECRET].values() if "tls_certificate" in one]
+        leaves = [x509.load_pem_x509_certificate(one["certificate_chain"]["inline_string"].encode()) for one in chains]
+        names = [leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value for leaf in leaves]
+        return {name for one in names for name in one.get_values_for_type(x509.DNSName) if name.endswith(".example")}
+
+    def assert_former_host_stays(self, kind: str) -> None:
+        """The running Envoy and a new one have the former certificate, until the new one is signed."""
+        self.start()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.publish(kind, "shop.example")
+        self.gateway(kind)
+        envoys = [self.connect(kind)[0]]
+        with patch.object(LeafCertificates, "_send_request", side_effect=Unavailable("sealed")):
+            self.publish(kind, "shop.example", "blog.example")
+            envoys.append(self.connect(kind)[0])
+            self.assertEqual([*map(self.hosts_of, envoys)], [{"shop.example"}] * 2)
+        self.cluster.advance(60)
+        self.assertEqual([*map(self.hosts_of, envoys)], [{"shop.example", "blog.example"}] * 2)
+
+    def test_ingress(self) -> None:
+        """An ingress gateway keeps its certificate."""
+        self.assert_former_host_stays("ingress-gateway")
+
+    def test_api(self) -> None:
+        """An API gateway keeps its certificate."""
+        self.assert_former_host_stays("api-gateway")
 
 
 class ReservedHostTests(SynchronousTestCase):

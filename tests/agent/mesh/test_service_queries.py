@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from tests import slow
-from tests.agent.cluster.memory_mesh import MeshTestCase
-from txconsul.xds.envoy_protobuf import ENDPOINT
+from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
+from txconsul.xds.envoy_protobuf import ENDPOINT, ROUTE
 
 SUBSETS = {
     "v1": {"Filter": '"v1" in Service.Tags'},
@@ -36,7 +36,7 @@ class AtClientTests(MeshTestCase):
         node = {"Datacenter": self.datacenter, "Node": address, "Address": address}
         self.ask("PUT", "catalog/register", {**node, "Service": {"Service": name, "Port": 1, **fields}})
 
-    def healthy(self, id: str = "web-sidecar-proxy") -> dict[str, list[str]]:
+    def healthy(self, id: str = "web-sidecar-proxy", token: str = "") -> dict[str, list[str]]:
         """Connect an Envoy, and return its healthy hosts by the beginnings of the clusters' names."""
         return {
             name.partition(".default")[0]: [
@@ -45,7 +45,7 @@ class AtClientTests(MeshTestCase):
                 for end in group.get("lb_endpoints", ())
                 if end["health_status"] == "HEALTHY"
             ]
-            for name, assignment in self.connect(id)[0].has[ENDPOINT].items()
+            for name, assignment in self.connect(id, token=token)[0].has[ENDPOINT].items()
         }
 
     def test_split(self) -> None:
@@ -55,6 +55,33 @@ class AtClientTests(MeshTestCase):
         self.write("service-splitter", "old", Splits=[{"Weight": 50, "ServiceSubset": name} for name in SUBSETS])
         self.sidecar("old")
         self.assertEqual(self.healthy(), {"v1.old": ["10.7.0.3", EXIT], "v2.old": [EXIT]})
+
+    def join_mesh(self, address: str, status: str = "passing", **fields: Any) -> None:
+        """Give the instance at an address a sidecar."""
+        proxy = {"DestinationServiceName": "old", "DestinationServiceID": "old"}
+        self.add("old-proxy", address, Kind="connect-proxy", Proxy=proxy, **fields)
+        check = {"Name": "up", "ServiceID": "old-proxy", "Status": status}
+        self.ask("PUT", "catalog/register", {"Node": address, "Address": address, "Check": check})
+
+    def test_inMesh(self) -> None:
+        """A subset whose instances all have sidecars does not have the gateway, which would bypass them."""
+        self.prepare()
+        self.join_mesh(V2, Meta={"version": "v2"})
+        self.gateway("mesh-gateway")
+        self.assertEqual(self.healthy("mesh-gateway"), {"old": [V2], "v1.old": [EXIT], "v2.old": [V2]})
+        self.sidecar("old")
+        self.assertEqual(self.healthy(), {"v2.old": [V2]})
+
+    def test_hiddenInstance(self) -> None:
+        """The gateway stays if the token may not see an instance, which may be outside the mesh."""
+        self.prepare(acl=ACL)
+        self.join_mesh(V2, Meta={"version": "v2"})
+        self.add("old", "10.7.0.3", Meta={"version": "v2"})
+        rules = 'service_prefix "" { policy = "write" } node_prefix "" { policy = "read" }'
+        self.ask("PUT", "acl/policy", {"Name": "p", "Rules": rules + ' node "10.7.0.3" { policy = "deny" }'})
+        token = self.ask("PUT", "acl/token", {"Policies": [{"Name": "p"}]}).json()["SecretID"]
+        self.sidecar("old")
+        self.assertEqual(self.healthy(token=token), {"v2.old": [V2, EXIT]})
 
     def test_failover(self) -> None:
         """A subset that is the target of a failover has the gateway."""
@@ -87,8 +114,8 @@ class AtServerTests(AtClientTests):
 
     agent_of_proxies = "server1"
 
-    def test_exported(self) -> None:
-        """A peer is told that the service is healthy."""
+    def export(self) -> None:
+        """Export the subset C{v1} to a peer."""
         self.start(("dc1", "dc2"))
         self.datacenter, peer = "dc1", self.cluster["dc2-server1"]
         self.write("proxy-defaults", "global", Config={"protocol": "http"})
@@ -100,5 +127,46 @@ class AtServerTests(AtClientTests):
         token = self.ask("POST", "peering/token", {"PeerName": "two"}).json()
         peer.ask("POST", "/v1/peering/establish", {"PeerName": "one", **token})
         self.write("exported-services", "default", Services=[{"Name": "old", "Consumers": [{"Peer": "two"}]}])
+
+    def is_healthy_at_peer(self) -> bool:
+        """Return what the peer knows a moment later."""
         self.cluster.advance(5)
-        self.assertEqual(len(peer.ask("GET", "/v1/health/connect/old?peer=one&passing").json()), 1)
+        return bool(self.cluster["dc2-server1"].ask("GET", "/v1/health/connect/old?peer=one&passing").json())
+
+    def test_exported(self) -> None:
+        """A peer is told that the service is healthy while the gateway serves the subset, so that it can fail over."""
+        self.export()
+        seen = [self.is_healthy_at_peer()]
+        self.join_mesh(V1, "critical", Tags=["v1"])
+        seen.append(self.is_healthy_at_peer())
+        self.add("old", "10.7.0.3", Tags=["v1"])
+        seen.append(self.is_healthy_at_peer())
+        self.assertEqual(seen, [True, False, True])
+
+    def test_exportedWithoutWeight(self) -> None:
+        """An instance whose weight is 0 during a warning gets no traffic, so it does not count for a peer."""
+        self.export()
+        self.join_mesh(V1, "warning", Tags=["v1"], Weights={"Passing": 1, "Warning": 0})
+        self.assertFalse(self.is_healthy_at_peer())
+
+
+class ProtocolTests(MeshTestCase):
+    """The protocol that a terminating gateway speaks while C{proxy-defaults} say HTTP."""
+
+    def test_serviceDefaults(self) -> None:
+        """Only a protocol of its own, or a destination, makes a service differ, as for its callers."""
+        entries = {
+            "absent": None,
+            "silent": {"Meta": {"team": "finance"}},
+            "own": {"Protocol": "tcp"},
+            "destination": {"Destination": {"Addresses": ["192.0.2.1"], "Port": 443}},
+        }
+        self.start()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        for name, fields in entries.items():
+            if fields is not None:
+                self.write("service-defaults", name, **fields)
+        self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": name} for name in entries])
+        self.gateway("terminating-gateway")
+        routes = self.connect("terminating-gateway")[0].has[ROUTE]
+        self.assertEqual([name for name in entries if name in str([*routes])], ["absent", "silent"])

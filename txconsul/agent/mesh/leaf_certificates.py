@@ -300,6 +300,11 @@ class LeafCertificates(Service):
         """Return the certificate of a service, as L{get} does."""
         return self.get(Subject(service=name, names=dns_names, token=token), min_index, seconds)
 
+    def last_dns_names(self, name: str, token: str) -> tuple[str, ...]:
+        """Return the DNS names of the service's usable certificate that has any, and was requested last."""
+        own = (one for one in reversed(self._cached) if one.names and (one.service, one.token) == (name, token))
+        return next((subject.names for subject in own if self._is_usable(self._cached[subject])), ())
+
     def of_mesh_gateway(
         self, token: str, min_index: int, seconds: float
     ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:

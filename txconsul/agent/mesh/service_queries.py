@@ -9,10 +9,12 @@ from msgspec.structs import replace
 
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.connect.leaf_signing_requests import is_reserved_name
+from txconsul.connect.target_instances import without_unneeded_gateways
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries, gateways
 from txconsul.endpoints.mesh.intentions import match as match_intentions
+from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
@@ -45,6 +47,26 @@ def leaf_certificate(
         secret=secret,
     )
     return or_envoys_own(queries, issued, secret)
+
+
+def host_certificate(
+    queries: Queries, name: str, hosts: tuple[str, ...], secret: str, leaf: IssuedCert | None
+) -> IssuedCert | None:
+    """
+    Return a gateway's certificate for its hosts; None if it has none.
+
+    While the authority does not sign new hosts, the certificate for the former ones stays. Without one, the gateway's
+    certificate for the mesh keeps the ports and their connections open.
+
+    @param leaf: the certificate for the mesh.
+    """
+    if not hosts:
+        return None
+    issued = leaf_certificate(queries, name, hosts, secret=secret)
+    is_unsigned = issued is None or issued is KEPT_BY_ENVOY
+    if is_unsigned and (former := queries.sources.leaves.last_dns_names(name, queries.token)):
+        issued = leaf_certificate(queries, name, former, secret=secret)
+    return issued or (None if leaf is KEPT_BY_ENVOY else leaf)
 
 
 def without_reserved_hosts(queries: Queries, proxy: Proxy, hosts: Sequence[str]) -> tuple[Proxy, tuple[str, ...]]:
@@ -118,12 +140,35 @@ def known_instances(
     queries: Queries, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
 ) -> Instances | None:
     """Like L{service_instances}, but None while they are unknown."""
-    options = QueryOptions(filter=subset.mesh_filter() if connect else subset.filter)
-    request = ServiceSpecificRequest(datacenter=datacenter, service_name=name, connect=connect, options=options)
+    request = _instances_request(name, subset, datacenter, connect=connect)
     nodes = queries.read(f"the instances of {name} in {datacenter}", reads.health_service_nodes, request)
     if nodes is None:
         return None
+    if connect:
+        nodes = without_unneeded_gateways(subset, nodes, lambda: _all_instances(queries, name, subset, datacenter))
     return Instances(nodes=nodes, use_wan=datacenter != queries.datacenter, only_passing=subset.only_passing)
+
+
+def _all_instances(
+    queries: Queries, name: str, subset: ServiceResolverSubset, datacenter: str
+) -> Sequence[CheckServiceNode] | None:
+    """Return the instances of a subset, in the mesh or not; None while they are unknown, or ACLs hide some."""
+    request = _instances_request(name, subset, datacenter, connect=False)
+    send = queries.blocking(reads.health_service_nodes, request)
+
+    async def query(index: int) -> ReadResponse[tuple[Sequence[CheckServiceNode], bool]]:
+        response = await send(index)
+        return response.with_value((response.value, response.hidden))
+
+    result = queries.result(f"all instances of {name} in {datacenter}", query, request)
+    return None if result is None or result[1] else result[0]
+
+
+def _instances_request(
+    name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool
+) -> ServiceSpecificRequest:
+    options = QueryOptions(filter=subset.mesh_filter() if connect else subset.filter)
+    return ServiceSpecificRequest(datacenter=datacenter, service_name=name, connect=connect, options=options)
 
 
 def service_subsets(

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, SERVICE, SERVICES
 from txconsul.connect.sni import exported_name
 from txconsul.connect.spiffe import GatewayID, ServiceID, trust_domain
+from txconsul.connect.target_instances import health_and_weight, without_unneeded_gateways
 from txconsul.errors import TxconsulError
 from txconsul.leader.peering.addresses import ADVERTISED_KEYS, MESH_GATEWAY, advertised_addresses
 from txconsul.records.base import Record
@@ -27,6 +28,7 @@ from txconsul.records.peering import PeeringTrustBundle
 from txconsul.state.db.watches import Key, instances_of_kind, mesh, service, table
 from txconsul.state.mesh.exported_chains import CHAIN_ENTRIES, exported_chain, exported_to, is_in_mesh, local_targets
 from txconsul.state.mesh.exported_services import EXPORTED
+from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.state.schema.names import ROOTS
 from txconsul.state.store import Store
 
@@ -70,9 +72,12 @@ def keys(store: Store, resource: ExportedResource, datacenter: str) -> tuple[Key
     """The keys to watch for the next change of a resource."""
     if resource.way_to:
         chain = exported_chain(store, resource.way_to, datacenter)
-        services = {resource.way_to, *([] if chain is None else [target.service for target in chain.targets.values()])}
+        targets = [] if chain is None else chain.targets.values()
+        services = {resource.way_to, *(target.service for target in targets)}
+        with_subsets = {target.service for target in targets if target.subset.filter}
         whole_tables = table("config-entries"), table("connect-ca-config")
-        return instances_of_kind(MESH_GATEWAY), *whole_tables, *map(mesh, sorted(services))
+        instances = *map(mesh, sorted(services)), *map(service, sorted(with_subsets))
+        return instances_of_kind(MESH_GATEWAY), *whole_tables, *instances
     if resource.kind == SERVICE:
         return (service(resource.id),)
     if resource.kind == SERVICES:
@@ -181,15 +186,26 @@ def _gateways(store: Store, peer: str, name: str, datacenter: str) -> tuple[Chec
 
 
 def _has_healthy_instance(store: Store, target: DiscoveryTarget) -> bool:
-    """Whether a mesh gateway can send traffic to this target. Not if the filter of its subset is unusable."""
-    unhealthy = (CRITICAL, WARNING) if target.subset.only_passing else (CRITICAL,)
-    instances = map(store.catalog.instance, store.tables.mesh_keys(target.service.lower()))
-    healthy = (instance for instance in instances if all(c.status not in unhealthy for c in instance.checks or ()))
-    if not target.subset.filter:
+    """Return whether a mesh gateway can send traffic to this target. Not if the filter of its subset is unusable."""
+    subset, name = target.subset, target.service.lower()
+
+    def is_healthy(instance: CheckServiceNode) -> bool:
+        return health_and_weight(instance, only_passing=subset.only_passing)[0]
+
+    def read_instances() -> list[CheckServiceNode]:
+        return filter_for(subset.filter, CheckServiceNode).select(store.catalog.check_service_nodes(name)[1])
+
+    keys = store.tables.mesh_keys(name)
+    healthy = filter(is_healthy, map(store.catalog.instance, keys))
+    if not subset.filter:
         return next(healthy, None) is not None
     try:
-        subset = filter_for(target.subset.mesh_filter(), CheckServiceNode)
-        return any(subset.select_in_groups(([instance] for instance in healthy), lambda instance: instance))
+        in_subset = filter_for(subset.mesh_filter(), CheckServiceNode)
+        first = next(filter(None, in_subset.select_in_groups(([one] for one in healthy), lambda one: one)), None)
+        if first is None or first[0].service is None or first[0].service.kind != TERMINATING:
+            return first is not None
+        in_mesh = in_subset.select(store.catalog.instances(keys))  # gateways come last, so nothing else is healthy
+        return any(map(is_healthy, without_unneeded_gateways(subset, in_mesh, read_instances)))
     except TxconsulError:
         return False
 

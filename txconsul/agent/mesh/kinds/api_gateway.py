@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import asdict
 
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import config_entry, leaf_certificate, without_reserved_hosts
+from txconsul.agent.mesh.service_queries import config_entry, host_certificate, leaf_certificate, without_reserved_hosts
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.connect.api_gateways import Route, listeners_by_port
 from txconsul.records.catalog.services import Upstream
@@ -25,7 +25,6 @@ from txconsul.records.config_entry.certificates import FileSystemCertificateConf
 from txconsul.records.config_entry.gateway_status import ResourceReference
 from txconsul.records.config_entry.service_defaults import UpstreamLimits
 from txconsul.steps import Steps
-from txconsul.xds.builders.secrets import KEPT_BY_ENVOY
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.api_gateway import APIGateway
 from txconsul.xds.kinds.api_gateway_tls import GATEWAY_LEAF, Certificate, GatewayPort, gateway_leaf_names
@@ -72,9 +71,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
             upstreams[service] = resolved
     certificates = yield from _certificates(queries, entry.listeners or ())
     proxy, dns_names = without_reserved_hosts(queries, proxy, gateway_leaf_names(ports))
-    # While the authority does not sign new names, the other certificate keeps the ports and their connections open.
-    other = None if leaf is KEPT_BY_ENVOY else leaf
-    gateway_leaf = (leaf_certificate(queries, name, dns_names, secret=GATEWAY_LEAF) or other) if dns_names else None
+    gateway_leaf = host_certificate(queries, name, dns_names, GATEWAY_LEAF, leaf)
     if leaf is None:
         return None
     return APIGateway(

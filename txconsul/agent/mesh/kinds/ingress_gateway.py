@@ -5,7 +5,13 @@ from __future__ import annotations
 from msgspec.structs import asdict, replace
 
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import config_entry, gateway_services, leaf_certificate, without_reserved_hosts
+from txconsul.agent.mesh.service_queries import (
+    config_entry,
+    gateway_services,
+    host_certificate,
+    leaf_certificate,
+    without_reserved_hosts,
+)
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.ingress_gateway import (
@@ -16,7 +22,6 @@ from txconsul.records.config_entry.ingress_gateway import (
     IngressServiceConfig,
 )
 from txconsul.steps import Steps
-from txconsul.xds.builders.secrets import KEPT_BY_ENVOY
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
 from txconsul.xds.kinds.ingress_tls import INGRESS_LEAF, leaf_names, listener_tls
@@ -32,9 +37,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
         ports.append((yield from _port(queries, proxy, entry, listener)))
     dns_names = leaf_names(entry, queries.datacenter, (queries.sources.domain, queries.sources.alt_domain))
     proxy, dns_names = without_reserved_hosts(queries, proxy, dns_names)
-    # While the authority does not sign new names, the other certificate keeps the ports and their connections open.
-    other = None if leaf is KEPT_BY_ENVOY else leaf
-    ingress_leaf = (leaf_certificate(queries, name, dns_names, secret=INGRESS_LEAF) or other) if dns_names else None
+    ingress_leaf = host_certificate(queries, name, dns_names, INGRESS_LEAF, leaf)
     return None if leaf is None else IngressGateway(proxy=proxy, leaf=leaf, ports=ports, ingress_leaf=ingress_leaf)
 
 

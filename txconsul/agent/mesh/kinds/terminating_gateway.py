@@ -14,6 +14,7 @@ from txconsul.agent.mesh.service_queries import (
 )
 from txconsul.agent.mesh.upstreams import compiled_chain
 from txconsul.records.catalog.services import Upstream
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
@@ -54,7 +55,7 @@ def _linked_service(queries: Queries, link: GatewayService) -> RepresentedServic
         leaf=leaf,
         intentions=intentions,
         jwt_providers=jwt_providers(queries, intentions),
-        protocol=chain.protocol,
+        protocol=_inherited_protocol(queries, defaults) or chain.protocol,
         service=service,
         peers=peers,
         destination=defaults.destination if link.service_kind == "destination" else None,
@@ -62,3 +63,13 @@ def _linked_service(queries: Queries, link: GatewayService) -> RepresentedServic
         max_request_headers_kb=defaults.max_request_headers_kb,
         extensions=[extension.name for extension in chain.envoy_extensions or ()],
     )
+
+
+def _inherited_protocol(queries: Queries, defaults: ServiceConfigEntry) -> str:
+    """
+    Return the protocol of C{proxy-defaults} if a service's own entry has none, as its sidecar would. The discovery
+    chain then says TCP, but callers use that protocol, except for a destination.
+    """
+    is_inherited = defaults.name and not defaults.protocol and defaults.destination is None
+    common = config_entry(queries, ProxyConfigEntry, "global") if is_inherited else None
+    return "" if common is None else common.protocol.lower()
