@@ -2,14 +2,34 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import NamedTuple
 
 from txconsul.acl.token_policies import policies_of
+from txconsul.agent.tokens.link_cache import policy_ids_of, role_ids_of
 from txconsul.agent.tokens.stored_tokens import TokenPermissions
 from txconsul.door.authorizer import TokenAuthorizer
 from txconsul.language.go.time import unpack_time
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken, expires
 from txconsul.state.db.uuid_keys import digits
+
+
+class TokenLinks(NamedTuple):
+    """
+    What is needed to find out whether a token's roles and policies have changed.
+
+    @ivar policy_ids: without those of the roles.
+    @ivar digest: see L{digest_of}.
+    """
+
+    role_ids: tuple[str, ...] = ()
+    policy_ids: tuple[str, ...] = ()
+    digest: int = 0
+
+
+def digest_of(roles: tuple[ACLRole, ...], policies: tuple[ACLPolicy, ...]) -> int:
+    """Return a number that changes with any of these roles and policies. It is valid only in this process."""
+    return hash(frozenset((*roles, *policies)))
 
 
 class OriginalToken(NamedTuple):
@@ -24,6 +44,11 @@ class OriginalToken(NamedTuple):
     policies: tuple[ACLPolicy, ...]
     read_at: float
     shared_at: float
+
+    def links(self) -> TokenLinks:
+        """Return what is cached of its roles and policies."""
+        token = self.token
+        return TokenLinks((*role_ids_of(token),), (*policy_ids_of(token),), digest_of(self.roles, self.policies))
 
     def permissions(self, datacenter: str) -> TokenPermissions:
         """What it may do in a datacenter."""
@@ -43,6 +68,8 @@ class CachedToken(NamedTuple):
     @ivar permissions: for L{StoredTokens}, if the agent has that.
     @ivar is_stored: it is from there, and no server has confirmed it.
     @ivar seen_until: the servers need no report of a use before this.
+    @ivar links_until: when the first of its roles and policies is outdated.
+    @ivar links_failed: no server has responded to the last request for those.
     """
 
     authorizer: TokenAuthorizer
@@ -54,3 +81,6 @@ class CachedToken(NamedTuple):
     permissions: TokenPermissions | None = None
     is_stored: bool = False
     seen_until: float = 0.0
+    links: TokenLinks = TokenLinks()
+    links_until: float = inf
+    links_failed: bool = False

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from math import inf
 from typing import Generic, TypeVar
 from uuid import UUID
+
+from twisted.internet.defer import Deferred
 
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.memory_size import memory_size
@@ -23,30 +26,77 @@ class LinkCache(Generic[R]):
     """
     Cached policies or roles by ID, each with the time of its reply; None for one that does not exist.
 
+    @param ttl: the seconds for which one counts after its reply.
+    @param seconds: monotonic.
     @param replicated: C{id -> policy}: those that this server has replicated.
     """
 
-    def __init__(self, name: str, budget: Budget, seconds: float, replicated: Callable[[str], R | None]) -> None:
-        self._seconds = max(seconds, SECONDS_MIN)
+    def __init__(
+        self, name: str, budget: Budget, ttl: float, seconds: Callable[[], float], replicated: Callable[[str], R | None]
+    ) -> None:
+        self.ttl = max(ttl, SECONDS_MIN)
+        self._seconds = seconds
         self._replicated: Callable[[str], R | None] = replicated
         self._rows: SizedCache[str, tuple[R | None, float]] = SizedCache(name, budget)
+        #: By ID: when its last open request began, and who waits for that.
+        self._requests: dict[str, tuple[float, list[Deferred[None]]]] = {}
 
-    def look_up(self, ids: Iterable[str], now: float) -> tuple[dict[str, R | None], tuple[str, ...]]:
+    async def get(
+        self, ids: Sequence[str], max_age: float, request: Callable[[tuple[str, ...]], Awaitable[Iterable[R]]]
+    ) -> tuple[tuple[R, ...], float]:
         """
-        Return those that are replicated or were cached recently, by ID, and the IDs that must be requested. The caller
+        Return those with some IDs, and the time at which the first of them is outdated.
+
+        @param max_age: a cached one counts only if it is younger than so many seconds.
+        @param request: requests the others from a server.
+        """
+        known, missing, oldest = self._look_up(ids, max_age)
+        # All tokens with a policy need it again at the same moment. An older request may never get a reply.
+        since = self._seconds() - min(max_age, SECONDS_MIN)
+        recent = [self._requests[id][1] for id in missing if id in self._requests and self._requests[id][0] > since]
+        if recent:
+            recent[0].append(waiter := Deferred[None]())
+            await waiter
+            known, missing, oldest = self._look_up(ids, max_age)
+        if missing:
+            known |= await self._request(missing, request)
+            oldest = min(oldest, self._seconds())
+        return sorted_by_id(known), oldest + self.ttl
+
+    def _look_up(self, ids: Iterable[str], max_age: float) -> tuple[dict[str, R | None], tuple[str, ...], float]:
+        """
+        Return those that are replicated or cached, the IDs of the others, and the time of the oldest reply. The caller
         keeps the result, since a policy that is evicted meanwhile would be missing from a token's permissions.
         """
         known: dict[str, R | None] = {}
-        missing = []
+        missing, oldest = [], inf
         for id in sorted({*ids}):
             if (row := self._replicated(id)) is not None:
                 known[id] = row
-            elif (cached := self._rows.get(id)) is not None and now - cached[1] <= self._seconds:
+            elif (cached := self._rows.get(id)) is not None and self._seconds() < cached[1] + min(max_age, self.ttl):
                 self._rows.hits += 1
-                known[id] = cached[0]
+                known[id], oldest = cached[0], min(oldest, cached[1])
             else:
                 missing.append(id)
-        return known, tuple(missing)
+        return known, tuple(missing), oldest
+
+    async def _request(
+        self, ids: tuple[str, ...], request: Callable[[tuple[str, ...]], Awaitable[Iterable[R]]]
+    ) -> dict[str, R]:
+        """Request some IDs, cache the reply, and return it by ID. Those that it lacks are cached as missing."""
+        waiters: list[Deferred[None]] = []
+        self._requests |= dict.fromkeys(ids, (self._seconds(), waiters))
+        try:
+            rows, now = {digits(row.id): row for row in await request(ids)}, self._seconds()
+            for id in ids:
+                entry = rows.get(digits(id)), now
+                self._rows.put(id, entry, memory_size((id, *entry)))
+            return {row.id: row for row in rows.values()}
+        finally:
+            for id in ids:
+                self._requests.pop(id, None)
+            for waiter in waiters:
+                waiter.callback(None)
 
     def has_all(self, ids: Iterable[str]) -> bool:
         """Whether all those with some IDs are replicated."""
@@ -57,23 +107,14 @@ class LinkCache(Generic[R]):
         by_id = {digits(row.id): row for row in copies}
         return sorted_by_id({id: self._replicated(id) or by_id.get(digits(id)) for id in ids})
 
-    def store(self, ids: Iterable[str], replies: Iterable[R], now: float) -> dict[str, R]:
-        """Cache the reply to a request for some IDs, and return it by ID. Those that it lacks are cached as missing."""
-        rows = {digits(row.id): row for row in replies}
-        for id in ids:
-            row = rows.get(digits(id))
-            self._rows.put(id, (row, now), memory_size((id, row, now)))
-        return {row.id: row for row in rows.values()}
-
 
 def role_ids_of(token: ACLToken) -> list[str]:
     """The IDs of a token's roles."""
     return [link.id for link in token.roles or ()]
 
 
-def policy_ids_of(token: ACLToken, roles: Iterable[ACLRole]) -> list[str]:
-    """The IDs of the policies of a token and its roles."""
-    holders: list[ACLToken | ACLRole] = [token, *roles]
+def policy_ids_of(*holders: ACLToken | ACLRole) -> list[str]:
+    """The IDs of the policies that tokens or roles link to."""
     return [link.id for holder in holders for link in holder.policies or ()]
 
 

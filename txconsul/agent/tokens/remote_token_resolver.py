@@ -2,9 +2,10 @@
 The permissions of tokens, requested from servers: for client agents, and for servers of a secondary datacenter without
 tokens.
 
-Replies are cached for the configured time. If no server can be reached, C{down_policy} decides. If that extends
-the cache, a token that only other servers of this datacenter have cached counts too; see L{SharedTokens}. So does one
-that a client agent has stored, when no server has responded for two seconds; see L{StoredTokens}.
+A token, its roles and its policies are each cached for their own TTL. If no server can be reached after that of the
+token, C{down_policy} decides. If that extends the cache, a token that only other servers of this datacenter have cached
+counts too; see L{SharedTokens}. So does one that a client agent has stored, when no server has responded for two
+seconds; see L{StoredTokens}.
 
 Source: Consul's documentation of C{acl.token_ttl}, C{policy_ttl}, C{role_ttl} and C{down_policy}.
 """
@@ -13,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -75,8 +77,10 @@ UNKNOWN_ACCESSOR = "primary-dc-down"
 #: A server passes an unchanged token on to the others this often, since they may have been restarted.
 SHARE_SECONDS = 600.0
 _UNKNOWN_BYTES = 1500
-#: Seconds after a failed request within which the next one for a stored token makes no request of a client wait.
+#: Seconds after a failed request within which the next one for a stored token, or for links, makes no client wait.
 STILL_DOWN_SECONDS = 5.0
+#: Links that are nearly outdated count so much longer, so that the requests that have waited can use them.
+_LINKS_SECONDS_MIN = 0.25
 #: The values of C{down_policy} that extend the cache.
 EXTENDING = ("extend-cache", "async-cache")
 
@@ -184,7 +188,7 @@ class RemoteTokenResolver:
                 self._put(token, cached._replace(until=self._until(self._settings.token_ttl)))
                 Deferred.fromCoroutine(self.refresh(token))
             raise ACLNotFound()
-        if cached is not None and now < cached.until and cached.policy_version == self._policy_version:
+        if cached is not None and now < cached.links_until and self._is_current(cached, now):
             self._hits.count += 1
             self._cache.hits += 1
             if now > cached.seen_until:
@@ -201,16 +205,8 @@ class RemoteTokenResolver:
             self._waiting[token].append(waiter)
         else:
             self._waiting[token] = [waiter]
-            resolution = Deferred.fromCoroutine(self._renew_after_start(token))
-            if self._stored is not None and self._stored.has(token):
-                is_down = cached is not None and cached.is_stored and now < cached.until + STILL_DOWN_SECONDS
-                timer = self._stored.clock.callLater(0 if is_down else TRY_SECONDS, self._on_overdue, token)
-                resolution.addBoth(_cancel_timer, timer)
-            if cached is not None and self._clock is not None and self._fetcher.asks_primary:
-                resolution.addBoth(_cancel_timer, self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token))
-                if self._store is None and self._shared is not None:
-                    timer = self._clock.callLater(SLOW_RENEWAL_SECONDS, self._shared.renew_if_outdated, token)
-                    resolution.addBoth(_cancel_timer, timer)
+            is_current = cached is not None and self._is_current(cached, now)
+            resolution = self._begin_links(token, cached) if cached and is_current else self._begin_token(token, cached)
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
         is_async = self._settings.down_policy == "async-cache"
         if cached is not None and is_async and cached.authorizer.accessor != UNKNOWN_ACCESSOR:
@@ -219,6 +215,33 @@ class RemoteTokenResolver:
                 self._report_use(token, present, now)
             return (present or cached).authorizer
         raise TokenUnresolved(waiter)
+
+    def _begin_token(self, token: str, cached: CachedToken | None) -> Deferred[None]:
+        """Begin to request a token, and limit the wait if other permissions can count meanwhile."""
+        resolution = Deferred.fromCoroutine(self._renew_after_start(token))
+        if self._stored is not None and self._stored.has(token):
+            is_down = cached is not None and cached.is_stored and self._seconds() < cached.until + STILL_DOWN_SECONDS
+            timer = self._stored.clock.callLater(0 if is_down else TRY_SECONDS, self._on_overdue, token)
+            resolution.addBoth(_cancel_timer, timer)
+        if cached is not None and self._clock is not None and self._fetcher.asks_primary:
+            resolution.addBoth(_cancel_timer, self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token))
+            if self._store is None and self._shared is not None:
+                timer = self._clock.callLater(SLOW_RENEWAL_SECONDS, self._shared.renew_if_outdated, token)
+                resolution.addBoth(_cancel_timer, timer)
+        return resolution
+
+    def _begin_links(self, token: str, cached: CachedToken) -> Deferred[None]:
+        """Begin to renew the roles and policies of a current token, and limit the wait."""
+        resolution = Deferred.fromCoroutine(self._renew_links(token, cached))
+        if self._clock is not None:
+            is_down = cached.links_failed and self._seconds() < cached.links_until + STILL_DOWN_SECONDS
+            timer = self._clock.callLater(0 if is_down else TRY_SECONDS, self._on_overdue, token)
+            resolution.addBoth(_cancel_timer, timer)
+        return resolution
+
+    def _is_current(self, cached: CachedToken, now: float) -> bool:
+        """Return whether a cached token itself needs no request. Its roles and policies may."""
+        return now < cached.until and cached.policy_version == self._policy_version
 
     def _report_use(self, token: str, cached: CachedToken, now: float) -> None:
         if self.on_unseen_use is not None and cached.authorizer.accessor != UNKNOWN_ACCESSOR:
@@ -236,7 +259,8 @@ class RemoteTokenResolver:
 
     def resolve_with(self, ask: Ask, token: str) -> Deferred[None]:
         """Request a token in another way than usual, and cache it. A failure changes nothing."""
-        return Deferred.fromCoroutine(self._resolve(ask, token, ANY_SERVER))
+        # With the cache, this could wait for a usual request for the same policy.
+        return Deferred.fromCoroutine(self._resolve(ask, token, ANY_SERVER, uses_cache=False))
 
     def without_servers(self, token: str) -> TokenAuthorizer:
         """The permissions that C{down_policy} gives to a token while no server can be reached."""
@@ -265,7 +289,7 @@ class RemoteTokenResolver:
         Cache permissions for a token whose request is overdue, and return whether there are any. The stored ones
         come first. In a secondary, C{down_policy} applies, since a primary without a leader holds the call for long.
         """
-        if self._use_stored(token) is not None:
+        if self._extend_links(token) or self._use_stored(token) is not None:
             return True
         # A client agent also waits so long at a rate limit. Any caller can reach that, so it must not allow anything.
         if not self._fetcher.asks_primary or (self._store is None and self._settings.down_policy == "allow"):
@@ -372,7 +396,7 @@ class RemoteTokenResolver:
         if is_valid and cached is not None and cached.original is not None and self._seconds() < cached.until:
             current = self._fetcher.with_replicated(cached.original)  # only policies or roles have changed
             if self._fetcher.is_replicated(current):
-                self._accept(presented, current, cached.until)
+                self._accept(presented, current, inf, cached.until)
                 return
         try:
             await self._resolve(self._ask, presented, ANY_SERVER)
@@ -383,6 +407,30 @@ class RemoteTokenResolver:
             is_known = is_known or self._has_stored(presented)
             if is_known or not self._is_primary_down(error) or not await self._take_shared(presented):
                 raise
+
+    async def _renew_links(self, presented: str, cached: CachedToken) -> None:
+        """Update the outdated roles and policies of a token. Only if one has changed, the token is requested too."""
+        try:
+            until = await self._fetcher.confirm(self._ask, presented, cached.links)
+            present, now = self._cache.get(presented), self._seconds()
+            if until is None or present is None or present.links != cached.links or not self._is_current(present, now):
+                await self._renew(presented)
+            else:
+                self._put(
+                    presented, present._replace(links_until=max(until, now + _LINKS_SECONDS_MIN), links_failed=False)
+                )
+        except TxconsulError as error:
+            if is_refusal(error) or ACLDisabled.text in str(error) or not self._extend_links(presented):
+                raise
+            self._log.error(type(error), "Error resolving roles and policies: error={error}", error=str(error))
+
+    def _extend_links(self, token: str) -> bool:
+        """Keep roles and policies that no server has renewed, if the token itself is current. Return whether it is."""
+        cached, now = self._cache.get(token), self._seconds()
+        if cached is None or not self._is_current(cached, now):
+            return False
+        self._put(token, cached._replace(links_until=now + self._fetcher.links_ttl, links_failed=True))
+        return True
 
     def _is_primary_down(self, error: TxconsulError) -> bool:
         if self._store is not None:  # a server asks only the primary
@@ -399,7 +447,7 @@ class RemoteTokenResolver:
         now, copy = self._seconds(), found.value
         links = tuple(copy.expanded_roles or ()), tuple(copy.expanded_policies or ())
         original = OriginalToken(found.value.token, *links, now - found.last_contact, now)
-        await self._store_and_accept(presented, self._fetcher.with_replicated(original))
+        await self._store_and_accept(presented, self._fetcher.with_replicated(original), now + self._fetcher.links_ttl)
         return True
 
     def _share(self, presented: str) -> None:
@@ -416,7 +464,7 @@ class RemoteTokenResolver:
         @param uses_cache: whether cached roles and policies count.
         """
         try:
-            token, roles, policies = await self._fetcher.fetch(ask, presented, options, uses_cache)
+            token, roles, policies, links_until = await self._fetcher.fetch(ask, presented, options, uses_cache)
         except TxconsulError as error:
             if self._stored is not None and is_refusal(error):
                 await self._stored.delete(presented)
@@ -428,17 +476,17 @@ class RemoteTokenResolver:
             original = original._replace(shared_at=before.shared_at)
         elif share:
             self._share(presented)
-        await self._store_and_accept(presented, original)
+        await self._store_and_accept(presented, original, links_until)
 
-    async def _store_and_accept(self, presented: str, original: OriginalToken) -> None:
+    async def _store_and_accept(self, presented: str, original: OriginalToken, links_until: float) -> None:
         """Store new permissions before they apply, so that no restart brings wider ones back."""
         if self._stored is not None:
             permissions = original.permissions(self._datacenter)
             self._authorizer_of(presented, permissions)  # invalid rules are not stored
             await self._stored.save(presented, permissions)
-        self._accept(presented, original)
+        self._accept(presented, original, links_until)
 
-    def _accept(self, presented: str, original: OriginalToken, until: float | None = None) -> None:
+    def _accept(self, presented: str, original: OriginalToken, links_until: float, until: float | None = None) -> None:
         """Cache the permissions of a token, by default for C{token_ttl}."""
         permissions = original.permissions(self._datacenter)
         cached = CachedToken(
@@ -450,6 +498,8 @@ class RemoteTokenResolver:
             None if self._store is None else original,
             None if self._stored is None else permissions,
             seen_until=original.read_at + SEEN_SECONDS,
+            links=original.links(),
+            links_until=max(links_until, self._seconds() + _LINKS_SECONDS_MIN),
         )
         self._put(presented, cached)
 
@@ -469,6 +519,7 @@ class RemoteTokenResolver:
     def _put(self, presented: str, cached: CachedToken) -> None:
         # Without servers, a token has an authorizer of its own, and may be any long text.
         size = TOKEN_BYTES + len(presented) + (_UNKNOWN_BYTES if cached.authorizer.accessor == UNKNOWN_ACCESSOR else 0)
+        size += memory_size(cached.links)
         if cached.original is not None:  # its roles and policies are shared with the state or the other caches
             size += memory_size(cached.original.token)
         if cached.permissions is not None:
@@ -496,13 +547,15 @@ class RemoteTokenResolver:
         now, version = self._seconds(), self._policy_version
         if cached is None or authorizer.accessor == UNKNOWN_ACCESSOR:  # briefly: the token works when a server is back
             self._put(token, CachedToken(authorizer, now, self._until(SECONDS_MIN), None, version, None))
-        elif cached.original is not None:
-            self._accept(token, self._fetcher.with_replicated(cached.original))
+            return None
+        if cached.original is not None:
+            self._accept(token, self._fetcher.with_replicated(cached.original), inf)
         else:
             self._put(
                 token,
                 cached._replace(received_at=now, policy_version=version, until=self._until(self._settings.token_ttl)),
             )
+        self._extend_links(token)
         return None
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import inf
 from typing import TYPE_CHECKING
 
-from txconsul.agent.tokens.cached_token import OriginalToken
-from txconsul.agent.tokens.link_cache import LinkCache, policy_ids_of, role_ids_of, sorted_by_id, usual_forms
+from txconsul.agent.tokens.cached_token import OriginalToken, TokenLinks, digest_of
+from txconsul.agent.tokens.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, usual_forms
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
@@ -58,37 +58,46 @@ class TokenFetcher:
         self.asks_primary = token_datacenter != datacenter
         self._datacenter = datacenter
         self._token_datacenter = token_datacenter
-        self._seconds = seconds
         self._store = store
         self._policies: LinkCache[ACLPolicy] = LinkCache(
             "acl_policies",
             budget,
             settings.policy_ttl,
+            seconds,
             lambda id: store.tables.acl.policies.rows.get(digits(id)) if store else None,
         )
+        # Without a TTL of their own, roles are requested with each token, and in between as often as policies.
+        self._role_age_with_token = inf if settings.role_ttl else SECONDS_MIN
         self._roles: LinkCache[ACLRole] = LinkCache(
             "acl_roles",
             budget,
-            settings.role_ttl,
+            settings.role_ttl or (settings.policy_ttl if settings.policy_ttl < settings.token_ttl else inf),
+            seconds,
             # without links to deleted policies: the primary refuses a request for those
             lambda id: store.acl_policies.role(id)[1] if store else None,
         )
 
+    @property
+    def links_ttl(self) -> float:
+        """Return the shorter of the times for which roles and policies are cached."""
+        return min(self._roles.ttl, self._policies.ttl)
+
     def with_replicated(self, original: OriginalToken) -> OriginalToken:
         """Return a token with the replicated roles and policies, which may have changed since it was cached."""
         roles = self._roles.newest(role_ids_of(original.token), original.roles)
-        policies = self._policies.newest(usual_forms(policy_ids_of(original.token, roles)), original.policies)
+        policies = self._policies.newest(usual_forms(policy_ids_of(original.token, *roles)), original.policies)
         return original._replace(roles=roles, policies=policies)
 
     def is_replicated(self, original: OriginalToken) -> bool:
         """Return whether this server has replicated all roles and policies of a token."""
-        return self._roles.has_all(role_ids_of(original.token)) and self._policies.has_all(policy_ids_of(*original[:2]))
+        policy_ids = policy_ids_of(original.token, *original.roles)
+        return self._roles.has_all(role_ids_of(original.token)) and self._policies.has_all(policy_ids)
 
     async def fetch(
         self, ask: Ask, presented: str, options: QueryOptions, uses_cache: bool
-    ) -> tuple[ACLToken, tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
+    ) -> tuple[ACLToken, tuple[ACLRole, ...], tuple[ACLPolicy, ...], float]:
         """
-        Request a token, and return it with its roles and policies.
+        Request a token. Return it, its roles, its policies, and the time at which the first of those is outdated.
 
         @param uses_cache: whether cached roles and policies count.
         """
@@ -108,8 +117,11 @@ class TokenFetcher:
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
+        links = TokenLinks((*role_ids_of(token),), (*policy_ids_of(token),))
         try:
-            return token, *await self._fetch_links(ask, token, presented, options, uses_cache)
+            if uses_cache:
+                return token, *await self._fetch_links(ask, presented, links, ANY_SERVER, self._role_age_with_token)
+            return token, *await self._fetch_links(ask, presented, links, options, role_age=0, policy_age=0)
         except PermissionDenied:
             if not uses_cache:
                 raise
@@ -121,39 +133,50 @@ class TokenFetcher:
                 raise
         raise PermissionDenied()  # down_policy must not extend what the token has lost
 
-    async def _fetch_links(
-        self, ask: Ask, token: ACLToken, presented: str, options: QueryOptions, uses_cache: bool
-    ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
-        """Return the roles and policies of a token. They are requested unless they were cached recently."""
-        context = Context(token=presented, source="acl")
-        now, options = (self._seconds(), ANY_SERVER) if uses_cache else (inf, options)
-        roles, ids = self._roles.look_up(role_ids_of(token), now)
-        if ids:
-            role_request = ACLRoleBatchGetRequest(
-                datacenter=self._token_datacenter, token=context.token, options=options, role_ids=ids
-            )
-            role_reply = await call_method(ask, queries.resolve_roles, role_request, context)
-            roles |= self._roles.store(ids, role_reply.value, self._seconds())
-        linked = policy_ids_of(token, sorted_by_id(roles))
+    async def confirm(self, ask: Ask, presented: str, links: TokenLinks) -> float | None:
+        """
+        Renew the outdated roles and policies of a token, and return when the next is outdated.
+
+        @return: None if one has changed or is refused. Then the token must be requested again.
+        """
         try:
-            return sorted_by_id(roles), await self._fetch_policies(ask, usual_forms(linked), context, options, now)
+            roles, policies, until = await self._fetch_links(ask, presented, links, ANY_SERVER)
+        except TxconsulError as error:
+            if is_refusal(error):
+                return None
+            raise
+        return until if digest_of(roles, policies) == links.digest else None
+
+    async def _fetch_links(
+        self,
+        ask: Ask,
+        presented: str,
+        links: TokenLinks,
+        options: QueryOptions,
+        role_age: float = inf,
+        policy_age: float = inf,
+    ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...], float]:
+        """Return the roles and policies of a token, and when the first is outdated. See L{LinkCache.get} for ages."""
+        context, datacenter = Context(token=presented, source="acl"), self._token_datacenter
+
+        async def request_roles(ids: tuple[str, ...]) -> Iterable[ACLRole]:
+            request = ACLRoleBatchGetRequest(datacenter=datacenter, token=presented, options=options, role_ids=ids)
+            return (await call_method(ask, queries.resolve_roles, request, context)).value
+
+        async def request_policies(ids: tuple[str, ...]) -> Iterable[ACLPolicy]:
+            request = ACLPolicyBatchGetRequest(datacenter=datacenter, token=presented, options=options, policy_ids=ids)
+            return (await call_method(ask, queries.resolve_policies, request, context)).value
+
+        roles, roles_until = await self._roles.get(links.role_ids, role_age, request_roles)
+        linked = [*links.policy_ids, *policy_ids_of(*roles)]
+        try:
+            policies, until = await self._policies.get(usual_forms(linked), policy_age, request_policies)
         except PermissionDenied:
             if usual_forms(linked) == linked:
                 raise
-        # An update by Consul or an earlier release may have stored an ID in upper case.
-        return sorted_by_id(roles), await self._fetch_policies(ask, linked, context, options, now)
-
-    async def _fetch_policies(
-        self, ask: Ask, wanted: list[str], context: Context, options: QueryOptions, now: float
-    ) -> tuple[ACLPolicy, ...]:
-        policies, ids = self._policies.look_up(wanted, now)
-        if ids:
-            request = ACLPolicyBatchGetRequest(
-                datacenter=self._token_datacenter, token=context.token, options=options, policy_ids=ids
-            )
-            reply = await call_method(ask, queries.resolve_policies, request, context)
-            policies |= self._policies.store(ids, reply.value, self._seconds())
-        return sorted_by_id(policies)
+            # An update by Consul or an earlier release may have stored an ID in upper case.
+            policies, until = await self._policies.get(linked, policy_age, request_policies)
+        return roles, policies, min(roles_until, until)
 
 
 def is_refusal(error: BaseException | None) -> bool:
