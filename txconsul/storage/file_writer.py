@@ -3,13 +3,15 @@ Replace and delete small files in a worker thread, so that the reactor does not 
 
 Changes are written in the order of the calls. While the worker is busy, a later change of a file replaces an earlier
 one that is still queued. So a hanging disk costs memory for one change per file, and no more.
+
+The files that a L{RedoLog} covers change together: after a crash or an error, none of them lacks its parts.
 """
 
 from __future__ import annotations
 
 import os
 from _thread import start_new_thread
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -23,6 +25,7 @@ from twisted.python.failure import Failure
 from txconsul.errors import TxconsulError
 from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.storage.file_system import Files, open_descriptor, write_all
+from txconsul.storage.redo_log import RedoLog
 
 #: A disk writes so many bytes completely or not at all.
 SECTOR_BYTES = 512
@@ -64,6 +67,7 @@ class FileWriter:
 
     @ivar failed: the changes that failed, until a later change of the same file is made.
     @ivar failure_listeners: are called when C{failed} may have changed.
+    @ivar redo_log: covers the files that change together. Their contents must be synced.
     """
 
     _log = Logger("txconsul.storage")
@@ -77,6 +81,9 @@ class FileWriter:
         self._busy = False
         self._batches = _BatchWriter()
         self._to_retry: set[FileName] = set()
+        #: The covered files of each call whose changes are queued or have failed. If one of them fails, all do.
+        self._related: set[frozenset[FileName]] = set()
+        self.redo_log: RedoLog | None = None
         self.failed: dict[FileName, Content | None] = {}
         self.failure_listeners: list[Callable[[], object]] = []
 
@@ -112,7 +119,28 @@ class FileWriter:
         for path, content in changes.items():
             self._queued.pop(path, None)
             self._queued[path] = content
+        if len(changes) > 1 and len(related := _covered(changes, self.redo_log)) > 1:
+            self._related.add(frozenset(related))
         self._write_queued_if_idle()
+
+    def recover(self) -> Changes:
+        """
+        Finish the changes in the redo log. This blocks, and is for the start, before any covered file is used.
+
+        @return: the changes, if they could not be made. They are tried again like any others.
+        @raise OSError: a file cannot be read.
+        """
+        if self.redo_log is None:
+            return {}
+        changes: Changes = {
+            path: None if data is None else Content(data, sync=True)
+            for path, data in self.redo_log.begun_changes().items()
+        }
+        if _BatchWriter().repeat(changes, self.redo_log):
+            self.write_unobserved(changes)
+            return changes
+        self.redo_log.clear()
+        return {}
 
     def flush(self) -> Deferred[None]:
         """Return a Deferred that fires when all changes up to now are made, or have failed."""
@@ -127,12 +155,15 @@ class FileWriter:
             changes = {path: content for path, content in self.failed.items() if path in self._to_retry} | changes
             self._to_retry.clear()
         waiting, self._waiting = self._waiting, {}
-        self._worker.run(self._batches.write, changes).addBoth(self._on_written, changes, waiting)
+        related, self._related = self._related, set()
+        written = self._worker.run(self._batches.write, changes, related, self.redo_log)
+        written.addBoth(self._on_written, changes, related, waiting)
 
     def _on_written(
         self,
         errors: dict[FileName, str] | Failure,
         changes: Changes,
+        related: set[frozenset[FileName]],
         waiting: dict[Deferred[None], tuple[FileName, ...]],
     ) -> None:
         if isinstance(errors, Failure):
@@ -140,6 +171,7 @@ class FileWriter:
             errors = dict.fromkeys(changes, errors.getErrorMessage())
         if errors or self.failed:
             self._update_failed(changes, errors)
+            self._related.update(paths for paths in related if not self.failed.keys().isdisjoint(paths))
         for done, paths in waiting.items():
             if done.called:  # it was cancelled
                 continue
@@ -163,13 +195,19 @@ class FileWriter:
             listener()
 
 
+def _covered(changes: Changes, log: RedoLog | None) -> list[FileName]:
+    return [] if log is None else [path for path in changes if log.covers(str(path))]
+
+
 class _BatchWriter:
     """
     Makes the changes, in the worker's thread.
 
-    It syncs several files at the same time, so that they share the commits of the file system. Each directory
-    is synced once for a batch.
+    It first writes the redo log and all new files, then renames and deletes, then syncs the directories. Syncs run at
+    the same time, so that they share the commits of the file system.
     """
+
+    _log = Logger("txconsul.storage")
 
     def __init__(self) -> None:
         self._files = Files()
@@ -180,23 +218,84 @@ class _BatchWriter:
         #: The directories whose own names are not synced yet.
         self._new_directories: set[str] = set()
         self._errors: dict[FileName, str] = {}
+        #: The files of this batch that have a new content under a temporary name.
+        self._temporary: set[FileName] = set()
+        #: Whether the last attempt to write the redo log has failed.
+        self._lacks_log = False
 
-    def write(self, changes: Changes) -> dict[FileName, str]:
+    def write(
+        self, changes: Changes, related: Collection[frozenset[FileName]], log: RedoLog | None
+    ) -> dict[FileName, str]:
         """Write and delete files, and return the reason for each change that failed."""
-        self._errors = {}
-        items = [*changes.items()]
-        for start in range(0, len(items), OPEN_FILES_MAX):
-            self._write_group(items[start : start + OPEN_FILES_MAX])
+        if log is None or not (covered := _covered(changes, log)):
+            self._write_files(changes, [])
+            self._change_names(changes)
+            self._sync_directories(changes)
+            return self._errors
+        entries = {str(path): content.data if (content := changes[path]) else None for path in covered}
+        self._write_files(changes, [partial(self._write_log, log, entries)])
+        self._change_names_in_stages(changes, related, log)
+        log.clear()
+        return self._errors
+
+    def repeat(self, changes: Changes, log: RedoLog) -> dict[FileName, str]:
+        """Like L{write}, for changes that are in the log already."""
+        self._unsynced.update(changes)  # a killed process may have deleted a file without a sync
+        self._write_files(changes, [])
+        self._change_names_in_stages(changes, [frozenset(changes)], log)
+        return self._errors
+
+    def _write_log(self, log: RedoLog, entries: Mapping[str, bytes | None]) -> None:
+        """Write the redo log. The batch goes on without it, since deletions must work on a full disk."""
+        try:
+            log.write(entries)
+        except OSError as error:
+            if not self._lacks_log:
+                self._log.warn("Cannot write the redo log: path={path}: {error}", path=log.path, error=str(error))
+            self._lacks_log = True
+        else:
+            self._lacks_log = False
+
+    def _change_names_in_stages(self, changes: Changes, related: Collection[frozenset[FileName]], log: RedoLog) -> None:
+        """Rename and delete in an order that leaves no file without its parts, also if it ends with an error."""
+        stages: list[dict[FileName, Content | None]] = [{}, {}, {}]
+        for path, content in changes.items():
+            stages[log.stage(str(path), content is None)][path] = content
+        for stage in stages:
+            self._spread_errors(changes, related)
+            self._change_names(stage)
+            if self._lacks_log:
+                self._sync_directories(stage)
+        self._sync_directories(changes)
+
+    def _spread_errors(self, changes: Changes, related: Collection[frozenset[FileName]]) -> None:
+        """Let each change fail that is related to a failed one, also indirectly."""
+        if not self._errors:
+            return
+        sets_of: dict[FileName, list[frozenset[FileName]]] = {}
+        for paths in related:
+            for path in paths:
+                sets_of.setdefault(path, []).append(paths)
+        failed, seen = [*self._errors], set()
+        for path in failed:  # it grows meanwhile
+            for paths in {*sets_of.get(path, ())} - seen:
+                seen.add(paths)
+                for other in [one for one in paths if one in changes and one not in self._errors]:
+                    self._note_error(other, self._errors[path])
+                    failed.append(other)
+
+    def _sync_directories(self, changes: Changes) -> None:
+        def sync(directory: str, paths: list[FileName]) -> None:
+            with self._noting_error(*paths):
+                self._sync_directory(directory)
+                self._unsynced.difference_update(paths)
+                self._synced.update([path for path in paths if (content := changes[path]) and content.sync])
+
         by_directory: dict[str, list[FileName]] = {}
         for path in changes:
             if path in self._unsynced and path not in self._errors:
                 by_directory.setdefault(os.path.dirname(path), []).append(path)
-        for directory, paths in by_directory.items():
-            with self._noting_error(*paths):
-                self._sync_directory(directory)
-                self._unsynced.difference_update(paths)
-                self._synced.update(path for path in paths if (content := changes[path]) and content.sync)
-        return self._errors
+        run_together([partial(sync, directory, paths) for directory, paths in by_directory.items()])
 
     @contextmanager
     def _noting_error(self, *paths: FileName) -> Iterator[None]:
@@ -204,11 +303,23 @@ class _BatchWriter:
             yield
         except OSError as error:
             for path in paths:
-                self._errors[path] = error.strerror or str(error)
-                with suppress(OSError):
-                    self._files.unlink(f"{path}{TEMPORARY}")
+                self._note_error(path, error.strerror or str(error))
 
-    def _write_group(self, changes: list[tuple[FileName, Content | None]]) -> None:
+    def _note_error(self, path: FileName, reason: str) -> None:
+        self._errors[path] = reason
+        with suppress(OSError):
+            self._files.unlink(f"{path}{TEMPORARY}")
+
+    def _write_files(self, changes: Changes, other_syncs: list[Callable[[], None]]) -> None:
+        """Begin a batch: write the new files under temporary names. C{other_syncs} run with their first syncs."""
+        self._errors, self._temporary = {}, set()
+        items = [*changes.items()]
+        for start in range(0, len(items), OPEN_FILES_MAX):
+            self._write_group(items[start : start + OPEN_FILES_MAX], [] if start else other_syncs)
+
+    def _write_group(
+        self, changes: list[tuple[FileName, Content | None]], other_syncs: list[Callable[[], None]]
+    ) -> None:
         new: dict[FileName, int] = {}
         for path, content in changes:
             with self._noting_error(path):
@@ -216,12 +327,16 @@ class _BatchWriter:
                     new[path] = self._create(f"{path}{TEMPORARY}")
                     write_all(self._files, new[path], content.data, 0)
         durable = [path for path, content in changes if content and content.sync and path in new]
-        run_together([partial(self._sync, path, new[path]) for path in durable if path not in self._errors])
+        syncs = [partial(self._sync, path, new[path]) for path in durable if path not in self._errors]
+        run_together([*other_syncs, *syncs])
         for path, descriptor in new.items():
             with self._noting_error(path):
                 self._files.close(descriptor)
-        for path, content in changes:
-            if content is None or (path in new and path not in self._errors):
+        self._temporary.update(new)
+
+    def _change_names(self, changes: Changes) -> None:
+        for path, content in changes.items():
+            if (content is None or path in self._temporary) and path not in self._errors:
                 with self._noting_error(path):
                     self._change_name(path, content)
 
@@ -272,7 +387,7 @@ class _BatchWriter:
         self._files.sync_directory(path or os.curdir)
         if path in self._new_directories:
             self._sync_directory(os.path.dirname(path))
-            self._new_directories.remove(path)
+            self._new_directories.discard(path)
 
 
 def run_together(tasks: list[Callable[[], None]]) -> None:

@@ -57,7 +57,7 @@ class ConsulFileTests(SynchronousTestCase):
         """A deregistration deletes the files of Consul 1.10, so that the service does not return with a restart."""
         self.store(md5)
         self.started().deregister_service("web")
-        self.assertEqual([path for path in self.root.rglob("*") if path.is_file()], [])
+        self.assertEqual([path for path in self.root.glob("*/**/*") if path.is_file()], [])
 
     def test_bothNames(self) -> None:
         """Of two files for one ID, that with the current name counts, and the other is deleted."""

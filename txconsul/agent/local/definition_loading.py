@@ -51,6 +51,7 @@ class DefinitionLoader:
             self._read_files(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
         )
         self._table.ports.restore(stored, definitions.service_ids)
+        self._table.file_tags.restore(definitions.service_ids)
         self._table.exposed_checks.restore()
         self._table.is_restoring = self._loaded = True
         try:
@@ -91,6 +92,7 @@ class DefinitionLoader:
         definitions = yield from self._read_files(services, checks, stored)
         if not self._loaded:
             self._table.ports.restore(stored, definitions.service_ids)
+            self._table.file_tags.restore(definitions.service_ids)
         try:
             with self._local.at_once():
                 yield from self._replace_definitions(definitions)

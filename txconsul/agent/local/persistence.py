@@ -7,6 +7,8 @@ before it. Files of earlier releases and Consul's own have none.
 
 A file's name is the SHA-256 of its ID. Consul 1.10 and earlier used MD5; such files are renamed when they are read.
 
+A service and its checks change together, by a redo log.
+
 Source: the layout of Consul's data directory (C{services}, C{checks}, C{checks/state}).
 """
 
@@ -30,13 +32,14 @@ from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.storage.directory import sync_directory
-from txconsul.storage.file_writer import TEMPORARY, Content, FileName, FileWriter
+from txconsul.storage.file_writer import TEMPORARY, Changes, Content, FileName, FileWriter
+from txconsul.storage.redo_log import RedoLog
 
 R = TypeVar("R", bound=Record)
 
 _CHECKSUM = re.compile(rb',"Checksum":"([0-9a-f]{8})"}\s*\Z')
 _OLD_NAME_LENGTH = 32
-_KINDS = ("services", "checks", "sidecar-ports", "exposed-ports")
+_KINDS = ("services", "checks", "sidecar-ports", "exposed-ports", "file-tags")
 
 
 class PersistedService(Record, frozen=True):
@@ -62,6 +65,13 @@ class SidecarPort(Record, frozen=True):
 
     id: str = ""
     port: int = 0
+
+
+class PersistedTags(Record, frozen=True):
+    """The tags that a configuration file has given to a service."""
+
+    id: str = ""
+    tags: tuple[str, ...] = ()
 
 
 class PersistedCheck(Record, frozen=True):
@@ -110,6 +120,10 @@ class DefinitionFiles:
         self._damaged: set[str] = set()
         self._root = None if directory is None else Path(directory)
         self._writer = writer or FileWriter()
+        if self._root is not None:
+            self._writer.redo_log = RedoLog(f"{self._root}/registrations.redo", owners="services", parts="checks")
+        #: The changes from before a crash that the disk has refused at the start; None before the first read.
+        self._unrecovered: Changes | None = None
         self._changes: dict[FileName, Content | None] = {}
         self._folders = tuple(f"{self._root}/{kind}/" for kind in _KINDS)
         self._writer.failure_listeners.append(lambda: on_unstored(any(self._failed())))
@@ -137,6 +151,14 @@ class DefinitionFiles:
     def store_exposed_port(self, check_id: str, port: int) -> None:
         """Store the port at which a proxy exposes a check. With 0, delete its file."""
         self._queue_change("exposed-ports", check_id, SidecarPort(id=check_id, port=port) if port else None)
+
+    def store_tags(self, persisted: PersistedTags) -> None:
+        """Store the tags of a service from a configuration file."""
+        self._queue_change("file-tags", persisted.id, persisted)
+
+    def forget_tags(self, id: str) -> None:
+        """Delete the file with a service's tags, if it exists."""
+        self._queue_change("file-tags", id, None)
 
     def forget_service(self, id: str) -> None:
         """Delete a service's file, if it exists."""
@@ -199,6 +221,10 @@ class DefinitionFiles:
         """Return all stored ports of sidecars."""
         return self._read_all("sidecar-ports", SidecarPort, lambda persisted: persisted.id)
 
+    def tags(self) -> list[PersistedTags]:
+        """Return all stored tags of services from configuration files."""
+        return self._read_all("file-tags", PersistedTags, lambda persisted: persisted.id)
+
     def exposed_ports(self) -> dict[str, int]:
         """Return the stored ports of exposed checks, by the check's id."""
         return {one.id: one.port for one in self._read_all("exposed-ports", SidecarPort, lambda one: one.id)}
@@ -245,13 +271,18 @@ class DefinitionFiles:
                 self._on_damage(bool(self._damaged))
 
     def _read_all(self, kind: str, record: type[R], id_of: Callable[[R], str]) -> list[R]:
+        if self._unrecovered is None:
+            self._unrecovered = self._writer.recover()
         for path in self._paths(kind):
             if len(path.name) == _OLD_NAME_LENGTH and (old := self._read(path, record)) is not None:
                 self._rename_old_file(kind, id_of(old))
         if self._root is not None:
             with suppress(OSError):  # a process that was killed may have deleted a file without a sync
                 sync_directory(self._root / kind)
-        return [loaded for path in self._paths(kind) if (loaded := self._read(path, record)) is not None]
+        newer = {Path(path): one for path, one in self._unrecovered.items() if Path(path).parent.name == kind}
+        found = [self._read(path, record) for path in self._paths(kind) if path not in newer]
+        found += [json.decode_stored(record, _without_checksum(one.data)) for one in newer.values() if one]
+        return [loaded for loaded in found if loaded is not None]
 
     def _paths(self, kind: str) -> list[Path]:
         if self._root is None:

@@ -12,6 +12,7 @@ from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
 from txconsul.agent.checks.check_types import kind_of
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
+from txconsul.agent.local.file_tags import FileTags
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.maintenance import maintenance_id
 from txconsul.agent.local.persistence import CheckState, DefinitionFiles, PersistedCheck, PersistedService
@@ -67,6 +68,10 @@ def _default_check_name(service: NodeService) -> str:
     return f"Service '{service.service}' check"
 
 
+def _same_tags(one: NodeService, other: NodeService) -> bool:
+    return (one.tags or ()) == (other.tags or ())
+
+
 class RegistrationTable:
     """
     Adds and removes services and checks. Its caller validates requests, and commits the files.
@@ -106,6 +111,7 @@ class RegistrationTable:
         self._files = files
         self._wall = wall
         self.ports = SidecarPorts(*sidecar_ports, files)
+        self.file_tags = FileTags(files)
         self.exposed_checks = exposed_checks
         self._deregister_sidecars_after = deregister_sidecars_after
         self.services: dict[str, RegisteredService] = {}
@@ -164,8 +170,7 @@ class RegistrationTable:
         addresses = tagged_addresses(service)
         weights = service.weights or Weights(passing=1, warning=1)
         service = msgspec.structs.replace(service, tagged_addresses=addresses, weights=weights)
-        shown = self._local.services.get(service.id) if service.enable_tag_override and not configured else None
-        has_new_tags = shown is not None and (shown.has_new_tags or (shown.service.tags or ()) != (service.tags or ()))
+        has_new_tags = service.enable_tag_override and self._has_new_tags(service, configured)
         stored_token = self.token_to_store(token, configured)
         self.store_service(RegisteredService(service, token, configured, automatic_port, has_new_tags, stored_token))
         ids = ids_of(service.id, checks)
@@ -188,6 +193,16 @@ class RegistrationTable:
             for check in list(self._local.checks_of(service.id)):
                 if check.check_id not in wanted_ids:
                     self.remove_check(check.check_id)
+
+    def _has_new_tags(self, service: NodeService, configured: bool) -> bool:
+        """
+        Return whether the tags of a registration replace overridden ones. A request is compared with the present tags.
+        A file is compared with the earlier definition, so only an edit counts.
+        """
+        earlier = (self.services.get(service.id) if configured else None) or self._local.services.get(service.id)
+        if earlier is None:
+            return configured and self.file_tags.are_edited(service)
+        return earlier.has_new_tags or not _same_tags(earlier.service, service)
 
     def store_service(self, registered: RegisteredService) -> None:
         """Add or replace a service, and store it unless a configuration file defines it."""
@@ -215,7 +230,10 @@ class RegistrationTable:
         """Store that the catalog has a service's tags, so that a restart does not send them again."""
         if (registered := self.services.get(id)) is not None and registered.has_new_tags:
             registered.has_new_tags = False
-            self._write_service(registered)
+            if registered.configured:
+                self.file_tags.put(registered.service)
+            else:
+                self._write_service(registered)
             self._files.commit_unobserved()
 
     def put_service(self, registered: RegisteredService) -> None:
@@ -231,7 +249,12 @@ class RegistrationTable:
             self.replaced.services.setdefault(id, before)
         self.services[id] = registered
         self.ports.put(registered.service, registered.automatic_port, registered.configured)
-        self._apply_merged_service(self._entries.follow(registered.service, *self._service_tokens(registered)))
+        if not (registered.configured and registered.service.enable_tag_override):
+            self.file_tags.remove(id)
+        elif not registered.has_new_tags:
+            self.file_tags.put(registered.service)
+        merged = self._entries.follow(registered.service, *self._service_tokens(registered))
+        self._apply_merged_service(merged, has_same_tags=before is not None and _same_tags(before.service, merged))
 
     def token_to_store(self, token: str, configured: bool) -> str:
         """Return the default token if the HTTP API registers something without a token, and otherwise nothing."""
@@ -267,15 +290,21 @@ class RegistrationTable:
             yield
 
     def _on_entries_changed(self, service: NodeService) -> None:
-        self._apply_merged_service(service)
+        self._apply_merged_service(service, has_same_tags=True)
         self._files.commit_unobserved()  # the ports of exposed checks
 
-    def _apply_merged_service(self, service: NodeService) -> None:
-        """Use a service with the values of its configuration entries, and update the checks that depend on it."""
+    def _apply_merged_service(self, service: NodeService, has_same_tags: bool) -> None:
+        """
+        Use a service with the values of its configuration entries, and update the checks that depend on it.
+
+        @param has_same_tags: the tags of its definition have not changed, so overridden ones stay.
+        """
         registered = self.services.get(service.id)
         if registered is None:
             return
         before = self._local.service(service.id)
+        if before is not None and service.enable_tag_override and has_same_tags and not registered.has_new_tags:
+            service = msgspec.structs.replace(service, tags=before.tags)
         self._local.add_service(
             service,
             self._service_tokens(registered)[0],
@@ -316,6 +345,7 @@ class RegistrationTable:
         if registered is None or service is None:
             return
         self.ports.remove(id)
+        self.file_tags.remove(id)
         self._entries.forget(id)
         self._local.remove_service(id)
         if not registered.configured:
@@ -353,6 +383,8 @@ class RegistrationTable:
         """
         id = registered.check.check_id
         is_repeated = not registered.configured and id in self.checks
+        if not registered.configured and id not in self.checks:
+            self._files.forget_state(id)  # a crash may have left that of an earlier check
         self.store_check(registered)
         if not is_repeated:
             return

@@ -1,0 +1,136 @@
+"""With C{enable_tag_override}, edited tags of a configuration file replace the catalog's, and unchanged ones do not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.local_agent import NODE, LocalAgent
+from txconsul.agent.local.antientropy import INTERVAL_SECONDS
+from txconsul.records.catalog.services import ServiceConnect, ServiceDefinition
+
+IDS = ("db", "db-sidecar-proxy")
+
+
+def definition(tag: str, port: int = 80) -> dict[str, Any]:
+    """Return a service of a file, whose sidecar inherits its tags."""
+    sidecar = {"enable_tag_override": True, "checks": [{"ttl": 600_000_000_000}]}
+    own = {"name": "db", "port": port, "tags": [tag] if tag else [], "enable_tag_override": True}
+    return {**own, "connect": {"sidecar_service": sidecar}}
+
+
+class TagOverrideTests(SynchronousTestCase):
+    """The file has the tag C{first}, and someone has changed it to C{theirs} in the catalog."""
+
+    def setUp(self) -> None:
+        self.directory = self.mktemp()
+        self.start(definition("first"))
+        self.override()
+
+    def start(self, *services: dict[str, Any], catalog: Any = ()) -> None:
+        self.agent = LocalAgent(self.directory)
+        for service in catalog:
+            self.agent.served.call("Catalog.Register", replace(NODE, service=service))
+        self.agent.registrations.loader.load(services, ())
+        self.agent.start()
+        self.addCleanup(self.agent.stop)
+        self.compare()
+
+    def restart(self, *services: dict[str, Any]) -> None:
+        self.start(*services, catalog=self.agent.services().values())
+
+    def compare(self) -> None:
+        self.agent.clock.pump([0, 2 * INTERVAL_SECONDS, 0])
+
+    def override(self) -> None:
+        for service in self.agent.services().values():
+            self.agent.served.call("Catalog.Register", replace(NODE, service=replace(service, tags=("theirs",))))
+        self.compare()
+
+    def reload(self, *services: dict[str, Any]) -> None:
+        self.agent.registrations.loader.reload(services, ())
+
+    def reload_and_compare(self, *services: dict[str, Any]) -> None:
+        """Reload as an agent does."""
+        self.reload(*services)
+        self.agent.entropy.compare_soon()
+        self.compare()
+
+    def assertTags(self, *tags: str) -> None:
+        """The service and its sidecar have these tags, at the agent and in the catalog."""
+        for services in (self.agent.registrations.services(), self.agent.services()):
+            self.assertEqual([services[id].tags or () for id in IDS], [tags, tags])
+
+    def test_edited(self) -> None:
+        """A reload applies edited tags."""
+        self.reload_and_compare(definition("second"))
+        self.assertTags("second")
+
+    def test_removed(self) -> None:
+        """It also removes the last tag."""
+        self.reload_and_compare(definition(""))
+        self.assertTags()
+
+    def test_reloadedTwice(self) -> None:
+        """Edited tags apply if another reload comes before the catalog has them."""
+        self.reload(definition("second"))
+        self.reload_and_compare(definition("second"))
+        self.assertTags("second")
+
+    def test_unchanged(self) -> None:
+        """Overridden tags stay at every moment of a reload."""
+        self.reload(definition("first"))
+        self.assertTags("theirs")
+
+    def test_otherEdit(self) -> None:
+        """They stay if a new port is sent before the next comparison."""
+        self.reload(definition("first", port=81))
+        self.compare()
+        self.assertTags("theirs")
+
+    def test_editedWhileStopped(self) -> None:
+        """A start applies edited tags."""
+        self.restart(definition("second"))
+        self.assertTags("second")
+
+    def test_stoppedBeforeSending(self) -> None:
+        """It also applies those of a reload that have not reached the catalog."""
+        self.reload(definition("second"))
+        self.restart(definition("second"))
+        self.assertTags("second")
+
+    def test_editAppliesOnce(self) -> None:
+        """Edited tags can be overridden again, and neither a reload nor a restart brings them back."""
+        self.reload_and_compare(definition("second"))
+        self.assertTags("second")
+        self.override()
+        self.reload_and_compare(definition("second"))
+        self.restart(definition("second"))
+        self.assertTags("theirs")
+
+    def test_firstStartAfterUpgrade(self) -> None:
+        """If the earlier tags of the file are unknown, the catalog's stay."""
+        self.directory = self.mktemp()
+        self.restart(definition("first"))
+        self.assertTags("theirs")
+
+    def test_notStoredAsRegistration(self) -> None:
+        """A service with edited tags leaves nothing when it is removed from its file."""
+        self.reload_and_compare(definition("second"))
+        self.restart()
+        self.assertEqual([path for path in Path(self.directory).rglob("*") if path.is_file()], [])
+
+    def test_otherDefaultToken(self) -> None:
+        """A sidecar from the HTTP API keeps overridden tags when it is merged with its config entries again."""
+        self.restart()
+        connect = ServiceConnect(sidecar_service=ServiceDefinition(enable_tag_override=True))
+        service = ServiceDefinition(name="db", port=80, tags=("first",), enable_tag_override=True, connect=connect)
+        self.agent.registrations.register_service(service, "", replace_checks=False)
+        self.compare()
+        self.override()
+        self.agent.registrations.change_default_token("other")
+        self.compare()
+        self.assertTags("theirs")
