@@ -41,6 +41,8 @@ SERVICES = ("db", "web", "mailer")
 SECRETS = {name: str(UUID(int=0xA11CE << 100 | number, version=4)) for number, name in enumerate((*SERVICES, "dns"))}
 #: The tokens that may expire.
 EXPIRING = ("mailer", "dns")
+#: The secret of C{job}, an application that registers itself.
+JOB_SECRET = "6b1f0d3e-2c57-4a98-8e40-91d7c5a3f2b8"
 RECOVERY_TOKEN = "3f0c1b52-7a44-4c0e-b6d1-5e2f8a9c7d10"
 #: The caller of C{db} that is never denied.
 FRIEND = "friend"
@@ -227,6 +229,10 @@ class OutageDatacenter:
         self._ids[name] = self.request("PUT", "/v1/acl/token", token).json()["AccessorID"], policy
         if expires:
             self.token_end = self.time_of_day(self.cluster.servers[0]) + TOKEN_SECONDS
+
+    def create_job_token(self) -> None:
+        """Create the token with L{JOB_SECRET}."""
+        self.request("PUT", "/v1/acl/token", {"SecretID": JOB_SECRET, "ServiceIdentities": [{"ServiceName": "job"}]})
 
     def _write_intentions(self) -> None:
         sources = [{"Name": name, "Action": "allow"} for name in sorted(self.allowed)]

@@ -23,6 +23,7 @@ from simulation.outages import files
 from simulation.outages.datacenter import (
     EXPIRING,
     HOUR,
+    JOB_SECRET,
     LEAF_SECONDS,
     RECOVERY_TOKEN,
     OutageDatacenter,
@@ -30,6 +31,7 @@ from simulation.outages.datacenter import (
 )
 from simulation.outages.machine import SimulatedMachine
 from txconsul.agent.mesh.leaf_certificates import IN_USE_SECONDS
+from txconsul.net.http.http1 import Response
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: The weights of what happens before an outage, of the disk's state meanwhile, of outages, and of restarts.
@@ -56,6 +58,10 @@ DAMAGE_SHARE, STEP_SHARE, LASTING_SHARE = 0.15, 0.3, 0.3
 STEPS = (-24 * HOUR, -20.0, 600.0, 3 * HOUR, 30 * HOUR, 80 * HOUR, 80 * HOUR)
 #: The share of worlds in which the storing is switched off at last.
 SWITCHED_OFF_SHARE = 0.1
+#: The share of worlds whose agent at last keeps running during an outage, and the weights of that outage.
+RUNNING_SHARE, RUNNING_OUTAGES = 0.5, {"down": 1.0, "silent": 1.0}
+#: How long an application waits for its agent during an outage.
+PATIENT_SECONDS = 120.0
 #: Stored data must be in use so long after the start: two seconds for the servers, and some for Envoy to connect.
 STORED_SECONDS = 3.5
 #: The agent must be current so long after the servers' return: ten seconds, and the spread of a small cluster.
@@ -89,6 +95,7 @@ class OutagesWorld:
         """@param servers: the number of servers, or None to let the seed choose."""
         self._rng = Random(f"outages {seed}")
         self._keys_rng = Random(f"keys of outages {seed}")
+        self._running_rng = Random(f"running in outages {seed}")
         self.seed = seed
         self.transcript = Transcript()
         self.histories_checked = 0
@@ -136,6 +143,8 @@ class OutagesWorld:
             self._round("down")
         if self._rng.random() < SWITCHED_OFF_SHARE:
             self._switch_off()
+        if self._dc.has_acls and self._dc.extends_tokens and self._running_rng.random() < RUNNING_SHARE:
+            self._run_through_outage()
         self._advance(0)
         self._check_doctor()
 
@@ -392,6 +401,38 @@ class OutagesWorld:
         self._end_outage(self._dc.deny)
         self._advance(WRITTEN_SECONDS)
         self._is_stored = True
+
+    def _run_through_outage(self) -> None:
+        """An application restarts during an outage. Its token must outlast the stored item, as without any."""
+        dc, rng = self._dc, self._running_rng
+        dc.create_job_token()
+        self._advance(1.0)
+        self._act_as_job("service/register")
+        self._advance(WRITTEN_SECONDS)
+        self._begin_outage(choose(rng, RUNNING_OUTAGES))
+        self._advance(dc.token_ttl)
+        for _ in range(3):
+            self._act_as_job("check/pass/service:job")
+            self._advance(1.0)
+        if dc.max_age < HOUR and rng.random() < 0.5:
+            self._advance(dc.max_age)
+        for action in ("service/deregister/job", "service/register", "service/deregister/job"):
+            self._act_as_job(action)
+            self._advance(rng.choice((1.5, dc.token_ttl)))
+        self.machine.look(STORED_SECONDS)
+        refused = [problem for problem in self.machine.differences() if ": refused, not" in problem]
+        self._require("confirmed_tokens_last", not refused, str(refused))
+        self._end_outage(dc.change_instances)
+
+    def _act_as_job(self, action: str) -> None:
+        """Send a request with the token of C{job}, and require that it succeeds."""
+        service = {"Name": "job", "Check": {"TTL": "1h", "Status": "passing"}}
+        body = service if action == "service/register" else b""
+        sent = self._dc.client.request("PUT", f"/v1/agent/{action}", body, {"X-Consul-Token": JOB_SECRET})
+        responses: list[Response] = []
+        sent.addCallbacks(responses.append, self._on_failure)
+        self._require("confirmed_tokens_last", self._wait(lambda: responses, PATIENT_SECONDS), f"{action} hangs")
+        self._require("confirmed_tokens_last", responses[0].status == 200, f"{action} gives {responses[0].text}")
 
     def _fail_at_denial(self, outage: str) -> None:
         """Begin an outage, and cut the machine's power, at the moment at which the agent shows a denial."""

@@ -19,6 +19,7 @@ from txconsul.agent.stored.files import CacheDirectory
 from txconsul.agent.stored.item_records import ClusterMarks
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.write_queue import StoredFileQueue
+from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.backoff import Backoff
 from txconsul.following import ServersBack
 from txconsul.storage.disk_thread import Inline
@@ -37,7 +38,9 @@ PLAIN = {
     "token_expires": False,
     "max_age": 72 * datacenter.HOUR,
 }
-NO_FAULTS = dict.fromkeys(("SUDDEN_SHARE", "DAMAGE_SHARE", "STEP_SHARE", "LASTING_SHARE", "SWITCHED_OFF_SHARE"), 0)
+NO_FAULTS = dict.fromkeys(
+    ("RUNNING_SHARE", "SUDDEN_SHARE", "DAMAGE_SHARE", "STEP_SHARE", "LASTING_SHARE", "SWITCHED_OFF_SHARE"), 0
+)
 
 
 @contextlib.contextmanager
@@ -75,6 +78,17 @@ class OutagesTests(SynchronousTestCase):
         """An agent that has deleted its files in a long outage stores its certificates again for the next one."""
         with only(settings={"max_age": 40.0, "auto_encrypt": True}, OUTLASTING_SHARE=1):
             self.assertHolds([1])
+
+    def test_runningAgent(self) -> None:
+        """An application restarts during an outage, while its agent keeps running with C{cache.persist}."""
+        with only(RUNNING_SHARE=1, RUNNING_OUTAGES={"silent": 1}):
+            self.assertHolds([1])
+
+    @long_search
+    def test_runningAgentWithoutFiles(self) -> None:
+        """The same rule holds without C{cache.persist}."""
+        with only(RUNNING_SHARE=1, SWITCHED_OFF_SHARE=1):
+            self.assertHolds([1, 2])
 
     def test_newRoot(self) -> None:
         """The servers go down before the certificates of an old root are renewed."""
@@ -190,6 +204,17 @@ class MistakeTests(PlantedErrorCase):
 
         self.patch(StoredItems, "startService", without_limit)
         self.assertFinds("nothing_expired_is_used", settings={"max_age": 40.0})
+
+    @planted_error
+    def test_tokenEndsWithItem(self) -> None:
+        """An agent that forgets a confirmed token together with its stored item."""
+        end = RemoteTokenResolver._end_stored
+
+        def forget(resolver, token, cached):
+            return end(resolver, token, cached._replace(permissions=None))
+
+        self.patch(RemoteTokenResolver, "_end_stored", forget)
+        self.assertFinds("confirmed_tokens_last", RUNNING_SHARE=1)
 
     @planted_error
     def test_anyCluster(self) -> None:

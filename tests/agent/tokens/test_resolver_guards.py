@@ -1,5 +1,7 @@
 """When an agent takes a token from its cache, its disk or another server, and when it must not."""
 
+from functools import partial
+from itertools import product
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -15,6 +17,7 @@ from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.tokens import remote_token_resolver
 from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.agent.tokens.remote_token_resolver import (
+    EXTENDING,
     RENEWAL_SECONDS,
     SHARE_SECONDS,
     STILL_DOWN_SECONDS,
@@ -453,6 +456,48 @@ class DiskTests(_ResolverTestCase):
         self.disk.clear()
         self.later(NoKnownServers())
         self.assertEqual(self.accessor(), "server")
+
+    def use_disk_after_server(self):
+        """Let a server confirm the token, and then be silent until the stored permissions count."""
+        self.accessor()
+        self.later(Deferred())
+        waiting = self.begin()
+        self.clock.advance(TRY_SECONDS)
+        return self.successResultOf(waiting).accessor
+
+    def test_confirmedOutlastsItem(self):
+        """A token that a server has sent is extended after its item is gone, also if that was in use."""
+        for policy, fails_first in product(EXTENDING, (False, True)):
+            self.make(disk=self.disk, down_policy=policy)
+            self.use_disk_after_server()
+            steps = [self.disk.clear, partial(self.response.errback, NoKnownServers())]
+            for step in reversed(steps) if fails_first else steps:
+                step()
+            self.later(NoKnownServers())
+            self.assertEqual([self.accessor(), self.accessor()], ["server"] * 2, (policy, fails_first))
+
+    def test_confirmedIsRefused(self):
+        """A refusal ends such a token, also for the next outage."""
+        self.use_disk_after_server()
+        self.response.errback(ACLNotFound())
+        self.later(NoKnownServers())
+        self.assertEqual(self.accessor(), UNKNOWN_ACCESSOR)
+
+    def test_notStoredAgain(self):
+        """While a refused token is deleted from the disk, its cached permissions are not offered for storing."""
+        self.accessor()
+        self.disk.delete, self.response = lambda secret: Deferred(), None
+        self.assertNoResult(Deferred.fromCoroutine(self.resolver.renew_stored("secret")))
+        self.assertIsNone(self.disk.cached("secret"))
+
+    def test_storedWhileLinksAreRenewed(self):
+        """Cached permissions are offered for storing while only the policies are requested, but not with the token."""
+        for token_ttl, is_offered in ((3600.0, True), (30.0, False)):
+            self.make(disk=self.disk, token_ttl=token_ttl)
+            self.accessor()
+            self.later(Deferred())
+            self.assertNoResult(self.begin())
+            self.assertEqual(self.disk.cached("secret") is not None, is_offered)
 
     def test_silentServers(self):
         """Requests wait a moment for the servers, and then use the stored permissions while there are any."""

@@ -65,8 +65,8 @@ class CachedToken(NamedTuple):
     @ivar received_at: when the reply came; C{until}: when it must be requested again.
     @ivar expires_at: when the token expires, in ns since 1970.
     @ivar policy_version: how often the replicated policies and roles had changed before.
-    @ivar permissions: for L{StoredTokens}, if the agent has that.
-    @ivar is_stored: it is from there, and no server has confirmed it.
+    @ivar permissions: as a server has sent them in this run; only if the agent has L{StoredTokens}.
+    @ivar is_stored: the authorizer is from there, since no server has responded in time.
     @ivar seen_until: the servers need no report of a use before this.
     @ivar links_until: when the first of its roles and policies is outdated.
     @ivar links_failed: no server has responded to the last request for those.

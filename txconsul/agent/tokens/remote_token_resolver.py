@@ -195,9 +195,8 @@ class RemoteTokenResolver:
                 self._report_use(token, cached, now)
             return cached.authorizer
         self._misses.add()
-        if cached is not None and cached.is_stored and not self._has_stored(token):  # too old, or of another cluster
-            self._cache.pop(token)
-            cached = None
+        if cached is not None and cached.is_stored and not self._has_stored(token):
+            cached = self._end_stored(token, cached)
         if token in self._overdue and self._fall_back(token):
             return self.authorizer(token)
         waiter: Deferred[None] = Deferred()
@@ -305,20 +304,28 @@ class RemoteTokenResolver:
             try:
                 await self._resolve(self._ask, token, QueryOptions(), uses_cache=False)
             except TxconsulError:
-                await self._stored.delete(token)
-                self._cache.pop(token)
+                await self._delete(token, self._stored)
 
     async def renew_stored(self, token: str) -> None:
         """Request a stored token again, since it may be deleted. Only its refusal deletes it from the disk."""
         with suppress(TxconsulError):
             await self._resolve(self._ask, token, ANY_SERVER)
 
+    async def _delete(self, token: str, stored: StoredTokens) -> None:
+        """Delete a refused token from the disk, and then from the cache. It must not be stored again in between."""
+        if (cached := self._cache.get(token)) is not None:
+            self._put(token, cached._replace(permissions=None))
+        await stored.delete(token)
+        self._cache.pop(token)
+
     def _has_stored(self, token: str) -> bool:
         return self._stored is not None and self._stored.has(token)
 
     def _permissions_to_store(self, token: str) -> TokenPermissions | None:
-        cached = None if token in self._waiting else self._cache.get(token)
-        return None if cached is None else cached.permissions
+        cached = self._cache.get(token)
+        if cached is None or (token in self._waiting and not self._is_current(cached, self._seconds())):
+            return None  # the reply will be stored, unlike one for only its links
+        return cached.permissions
 
     def _use_stored(self, token: str) -> CachedToken | None:
         """Cache the stored permissions of a token, if there are any. That is brief, so a server soon replaces them."""
@@ -328,15 +335,28 @@ class RemoteTokenResolver:
         authorizer, until = self._authorizer_of(token, permissions), self._until(SECONDS_MIN)
         expires_at, version = permissions.expires_at, self._policy_version
         cached = CachedToken(authorizer, self._seconds(), until, expires_at, version, None, is_stored=True)
+        confirmed = self._cache.get(token)
+        if confirmed is not None and confirmed.permissions == permissions:  # they outlast the stored item
+            cached = cached._replace(permissions=confirmed.permissions, links=confirmed.links)
         self._put(token, cached)
         return cached
 
+    def _end_stored(self, token: str, cached: CachedToken) -> CachedToken | None:
+        """Stop using stored permissions. They stay cached, and are returned, if a server has sent them in this run."""
+        if cached.permissions is None:
+            self._cache.pop(token)
+            return None
+        self._put(token, cached := cached._replace(is_stored=False))
+        return cached
+
     def _stored_unless_cached(self, token: str) -> CachedToken | None:
-        """Like L{_use_stored}, unless the cache has what a server has sent."""
+        """Like L{_use_stored}, unless the cache has what a server has sent, and no stored permissions count already."""
         cached = self._cache.get(token)
         if cached is not None and cached.is_stored:
-            self._cache.pop(token)
-        return self._use_stored(token) if cached is None or cached.permissions is None else None
+            self._end_stored(token, cached)
+        elif cached is not None and cached.permissions is not None:
+            return None
+        return self._use_stored(token)
 
     async def _renew_after_start(self, token: str) -> None:
         """Like L{_renew}, but just after the start, a stored token is requested again after a failure."""
@@ -467,8 +487,7 @@ class RemoteTokenResolver:
             token, roles, policies, links_until = await self._fetcher.fetch(ask, presented, options, uses_cache)
         except TxconsulError as error:
             if self._stored is not None and is_refusal(error):
-                await self._stored.delete(presented)
-                self._cache.pop(presented)
+                await self._delete(presented, self._stored)
             raise
         now, before = self._seconds(), self._original(presented)
         original = OriginalToken(token, roles, policies, now, now)

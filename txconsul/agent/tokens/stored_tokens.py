@@ -171,13 +171,17 @@ class StoredTokens:
             if item is not None:
                 if (owners := self._owners_of(secret, item)) is not None:
                     self._stored.set_owners(_KIND, item.key, owners)
-            elif (secret in current or key not in self._dropped) and (permissions := self.cached(secret)) is not None:
+            elif (secret in current or key not in self._dropped) and (permissions := self._settled(secret)) is not None:
                 self._put(secret, permissions, from_server=False)
             yield
         self._dropped &= in_use
         self._limit_per_service(in_use)
         for key in set(self._stored.keys(_KIND)).difference(map(secret_hash, self._owners.current_tokens())):
             self._stored.set_outdated(_KIND, key)
+
+    def _settled(self, secret: str) -> TokenPermissions | None:
+        """Return the cached permissions of a token, unless newer ones are being saved."""
+        return None if secret_hash(secret) in self._saving else self.cached(secret)
 
     def _limit_per_service(self, in_use: set[str]) -> None:
         """Delete the oldest tokens of a service that gets a new one again and again."""
