@@ -14,7 +14,13 @@ from txconsul.serf.lamport import LTIME_MAX
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, UserEventReceived
-from txconsul.serf.snapshot import COMPACT_MIN_BYTES, LINE_BYTES_MAX, Snapshot
+from txconsul.serf.snapshot import (
+    COMPACT_MIN_BYTES,
+    CONTINUED_INCARNATION_MAX,
+    LINE_BYTES_MAX,
+    UNSTORED_INCARNATIONS,
+    Snapshot,
+)
 from txconsul.swim.members import Address
 
 HOME = (bytes([10, 0, 0, 1]), 7946)
@@ -166,6 +172,33 @@ class SnapshotTests(SynchronousTestCase):
             self.assertEqual(more + snapshot.tick(9, 9), b"")
             again, _ = replayed(snapshot.contents(), rejoin_after_leave=rejoins)
             self.assertEqual(again.members, held)
+
+    def test_incarnationIsComment(self) -> None:
+        """A new incarnation is written once, as a line that Serf skips."""
+        snapshot = Snapshot()
+        self.assertEqual([snapshot.record_incarnation(7) for _ in range(2)], [b"# incarnation: 7\n", b""])
+
+    def test_incarnationSurvives(self) -> None:
+        """A leave and a compaction keep the incarnation as it is."""
+        snapshot = Snapshot()
+        data = snapshot.record_incarnation(7) + snapshot.tick(3, 3) + snapshot.leave()
+        self.assertEqual([replayed(one)[0].incarnation for one in (data, snapshot.contents())], [7, 7])
+
+    def test_incarnationAfterOtherProgram(self) -> None:
+        """A program that has left without storing its incarnation may have raised it."""
+        snapshot, _ = replayed(b"# incarnation: 7\nleave\nclock: 3\nleave\n")
+        self.assertEqual(snapshot.incarnation, 7 + UNSTORED_INCARNATIONS)
+
+    def test_largeIncarnation(self) -> None:
+        """An incarnation above the limit is not continued."""
+        most = CONTINUED_INCARNATION_MAX
+        found = [replayed(b"# incarnation: %d\n" % one)[0].incarnation for one in (most, most + 1, 1 << 40)]
+        self.assertEqual(found, [most, 0, 0])
+
+    def test_damagedIncarnation(self) -> None:
+        """An invalid or incomplete incarnation is skipped."""
+        snapshot, problems = replayed(b"# incarnation: 17\n# incarnation: -1\n# incarnation: 1")
+        self.assertEqual((snapshot.incarnation, len(problems)), (17, 2))
 
     def test_damaged(self) -> None:
         """Invalid lines are skipped and reported, at most ten one by one, in a shortened form."""

@@ -86,6 +86,12 @@ class SnapshotFile:
             self._append(lines)
             self._journal.write_now()
 
+    def record_incarnation(self, incarnation: int) -> None:
+        """Write the node's incarnation at once, if it has changed."""
+        if lines := self.state.record_incarnation(incarnation):
+            self._append(lines)
+            self._journal.write_now()
+
     def leave(self) -> None:
         """Write at once that the node leaves."""
         self._append(self.state.leave())

@@ -211,6 +211,7 @@ class GossipPool(Service):
             sent=lambda size: self.on_measured("serf.msgs.sent", size),
             rejoining=self._rejoining,
             stored_addresses=self.missing_members,
+            last_incarnation=0 if self._snapshot is None else self._snapshot.state.incarnation,
         )
         self._own_address = node.swim.me.address
         node.swim.uses_udp = self._protocol.queues is None and self._protocol.by_name is None
@@ -532,6 +533,7 @@ class GossipPool(Service):
         if self._snapshot is not None:
             self._snapshot.tick(self.core.l_times())
             self._snapshot.skip_events(self.core.last_ignored_event())  # or a restart would deliver them
+            self._snapshot.record_incarnation(self.core.swim.me.incarnation)
 
     def _on_keys_changed(self, changed: serf.RingChanged) -> None:
         self._key_queries.save(changed)

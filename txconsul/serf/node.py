@@ -86,6 +86,7 @@ class SerfNode:
         sent: Callable[[int], object] = lambda size: None,
         rejoining: RejoinRule | None = None,
         stored_addresses: Callable[[], Mapping[str, Address]] = dict,
+        last_incarnation: int = 0,
     ) -> None:
         """
         @param keyring: the pool's keys, which queries may change.
@@ -96,6 +97,7 @@ class SerfNode:
         @param sent: called with the size of each of Serf's broadcasts, each time that it is sent.
         @param rejoining: decides about the joins that nobody has asked for; by default a plain L{RejoinRule}.
         @param stored_addresses: returns those of members that only an earlier run has known, by name.
+        @param last_incarnation: see L{SwimNode}.
         @raise TagsTooLong: the tags do not fit.
         """
         self.swim: SwimNode
@@ -147,6 +149,7 @@ class SerfNode:
             now=now,
             overhead_bytes=overhead_bytes,
             base=base,
+            last_incarnation=last_incarnation,
         )
         for member in self.swim.members if base is not None else ():
             self.members.mark_joined(self._member(member))

@@ -1,9 +1,11 @@
 """
-Serf's snapshot file: the alive members and the clocks, so that a restarted node can rejoin its pool.
+Serf's snapshot file: the alive members, the clocks and the incarnation, so that a restarted node can rejoin its pool.
 
 Lines are appended, and the file is sometimes rewritten (compacted). L{Snapshot} provides the content; its caller does
 the writing. Lines are C{alive: NAME ADDR:PORT}, C{not-alive: NAME}, C{clock: N}, C{event-clock: N}, C{query-clock: N},
-C{leave}, C{coordinate: JSON} (of old versions; ignored) and C{#} comments.
+C{leave}, C{coordinate: JSON} (of old versions; ignored) and C{#} comments. The node's own incarnation is the comment
+C{# incarnation: N}, since Serf has no line for it. It is repeated just before C{leave}; otherwise another program has
+written that line.
 
 Source: docs/internals/wire/gossip.md, section 5 (snapshot file).
 """
@@ -31,11 +33,16 @@ LINE_BYTES_MAX = 128 * 1024
 _PROBLEMS_MAX = 10
 #: The length to which an invalid line is cut in a message.
 _EXCERPT_BYTES = 80
+#: A larger incarnation is not continued. Only a false claim leads to one, and claims with the last cannot be refuted.
+CONTINUED_INCARNATION_MAX = 1 << 30
+#: By how much a run is assumed to have raised the incarnation if it has left without storing it, as Consul does.
+UNSTORED_INCARNATIONS = 1000
 
 _ALIVE, _NOT_ALIVE = b"alive: ", b"not-alive: "
 _CLOCK, _EVENT_CLOCK, _QUERY_CLOCK = b"clock: ", b"event-clock: ", b"query-clock: "
 _CLOCKS = (_CLOCK, _EVENT_CLOCK, _QUERY_CLOCK)
 _LEAVE = b"leave"
+_INCARNATION = b"# incarnation: "
 _IGNORED = (b"#", b"coordinate: ")
 
 
@@ -59,6 +66,8 @@ class Snapshot:
         #: The line of each member. To format thousands of addresses at once would take too long.
         self._lines: dict[str, bytes] = {}
         self._times = dict.fromkeys(_CLOCKS, 0)
+        self._incarnation = 0
+        self._follows_incarnation = False
         self._size = 0
         self._compacted_size = 0
         self._damaged = False
@@ -74,6 +83,11 @@ class Snapshot:
     def clocks(self) -> tuple[int, int, int]:
         """The last seen times of the member, event and query clocks."""
         return self._times[_CLOCK], self._times[_EVENT_CLOCK], self._times[_QUERY_CLOCK]
+
+    @property
+    def incarnation(self) -> int:
+        """The incarnation above which this node begins after a restart."""
+        return self._incarnation if self._incarnation <= CONTINUED_INCARNATION_MAX else 0
 
     # ---- reading ----
 
@@ -106,6 +120,7 @@ class Snapshot:
 
     def _replay(self, line: bytes) -> str:
         """Apply one line of the file. Return why it is invalid; empty if it is valid."""
+        follows_incarnation, self._follows_incarnation = self._follows_incarnation, False
         if line.startswith(_ALIVE):
             name, space, place = line[len(_ALIVE) :].rpartition(b" ")
             address = _read_address(place)
@@ -124,7 +139,14 @@ class Snapshot:
                 return "no time"
             self._times[name + b" "] = time
             self.has_lost_event_clock &= not self._times[_EVENT_CLOCK]
+        elif line.startswith(_INCARNATION):
+            incarnation = _read_time(line[len(_INCARNATION) :])
+            if incarnation is None:
+                return "no incarnation"
+            self._incarnation, self._follows_incarnation = incarnation, True
         elif line == _LEAVE:
+            if not follows_incarnation:
+                self._incarnation += UNSTORED_INCARNATIONS
             if not self._rejoins:
                 self._members.clear()
                 self._lines.clear()
@@ -178,6 +200,13 @@ class Snapshot:
         """Record that user events up to this time are old, although they were not received."""
         return b"" if self._left else self._count_bytes(self._advance_clock(_EVENT_CLOCK, l_time))
 
+    def record_incarnation(self, incarnation: int) -> bytes:
+        """Record this node's incarnation, also after L{leave}: a node refutes claims until it declares itself dead."""
+        if incarnation == self._incarnation:
+            return b""
+        self._incarnation = incarnation
+        return self._count_bytes(self._incarnation_line())
+
     def leave(self) -> bytes:
         """Record that this node leaves. It will not rejoin after a restart, unless C{rejoin_after_leave} is set."""
         if self._left:
@@ -186,7 +215,10 @@ class Snapshot:
         if not self._rejoins:
             self._members.clear()
             self._lines.clear()
-        return self._count_bytes(_LEAVE + b"\n")
+        return self._count_bytes(self._incarnation_line() + _LEAVE + b"\n")
+
+    def _incarnation_line(self) -> bytes:
+        return b"%s%d\n" % (_INCARNATION, self._incarnation) if self._incarnation else b""
 
     def _advance_clock(self, clock: bytes, time: int) -> bytes:
         if not self._times[clock] < time < LTIME_MAX:
@@ -210,6 +242,7 @@ class Snapshot:
         """The whole compacted file. The caller must replace the file with it."""
         lines = list(self._lines.values())
         lines += [b"%s%d\n" % (clock, time) for clock, time in self._times.items()]
+        lines.append(self._incarnation_line())
         if self._left:
             lines.append(_LEAVE + b"\n")
         whole = b"".join(lines)

@@ -50,11 +50,13 @@ class MembershipState:
         emit: Callable[[Output], None],
         later: Callable[[float, Callable[[float], object]], None],
         check_move: Callable[[SwimMember, SwimMember, float], bool],
+        last_incarnation: int = 0,
     ) -> None:
         """
         @param emit: receives the outputs.
         @param later: calls a function at a given time.
         @param check_move: see L{MoveChecks.start<txconsul.swim.moves.MoveChecks.start>}.
+        @param last_incarnation: that of this node's earlier run.
         """
         self.name = name
         self.members = members
@@ -72,7 +74,7 @@ class MembershipState:
         #: When L{expire} is due next for a name. One time is enough, because L{expire} can postpone it.
         self._watched: dict[str, float] = {}
         me = members.get(name)
-        self._incarnation = me.incarnation if me is not None else 0
+        self._incarnation = me.incarnation if me is not None else last_incarnation
 
     # ---- this node ----
 

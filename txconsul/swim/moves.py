@@ -2,7 +2,7 @@
 Accept the new address of a member within seconds.
 
 memberlist accepts it only after the member has been dead for some time, which takes minutes in a WAN pool. The
-incarnation cannot show which address is newer, since it starts again with the process. So if the delegate recognizes
+incarnation cannot show which address is newer, since it can start again with the process. So if the delegate recognizes
 the same node, both addresses get pings: the member has moved if only the other one responds. If neither does,
 the link may be down, and the check is repeated: gossip would bring the claim again only with the next push/pull.
 

@@ -87,12 +87,15 @@ class SwimNode:
         now: float,
         overhead_bytes: int = 0,
         base: Base | None = None,
+        last_incarnation: int = 0,
     ) -> None:
         """
         @param address: the advertised address for packets and streams.
         @param vsn: six bytes of versions; see L{Alive}.
         @param overhead_bytes: bytes that encryption and label add to a packet.
         @param base: a pool of which this node is already a member, for simulations.
+        @param last_incarnation: that of an earlier run. This one begins above it, so that claims about that run, which
+            some members still have, do not apply to this one.
         @raise ValueError: C{meta} is too long.
         """
         self.name = name
@@ -107,7 +110,9 @@ class SwimNode:
         self.alarms = Alarms()
         self._prober = Prober(self)
         moves = self._moves = MoveChecks(self, self._prober)
-        self.membership = MembershipState(name, timing, self.members, delegate, self.emit, self.alarms.set, moves.start)
+        self.membership = MembershipState(
+            name, timing, self.members, delegate, self.emit, self.alarms.set, moves.start, last_incarnation
+        )
         self.unanswered = self._prober.unanswered
         self.unanswered_since = self._prober.unanswered_since
         self.ping_again = self._prober.ping_again

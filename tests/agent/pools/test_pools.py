@@ -201,6 +201,17 @@ class PoolsTests(PoolsTestCase):
         two = yield self.open("two", directory, bind_addr=host)
         yield eventually(lambda: len(known(two.wan)) == len(known(two.lan)) == 2)
 
+    @inlineCallbacks
+    def test_incarnations(self) -> Any:
+        """A restarted server begins above its last incarnation in both pools."""
+        directory = self.directory()
+        first = yield self.open("one", directory)
+        first.add_tags({"one": "more"})
+        yield first.stopService()
+        second = yield self.open("one", directory)
+        incarnations = [pool.core.swim.me.incarnation for run in (first, second) for pool in (run.lan, run.wan)]
+        self.assertEqual(incarnations, [2, 2, 3, 3])
+
 
 class JoiningTests(PoolsTestCase):
     """An operator's commands."""
