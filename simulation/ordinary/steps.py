@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from simulation.ordinary import data, neighbours, pauses, servers, slowness
+from simulation.ordinary import data, neighbours, pauses, reboots, servers, slowness
 from simulation.ordinary.operator import OrdinaryOperator, OrdinarySetup
 from simulation.ordinary.site import OrdinaryDatacenter
 
@@ -85,5 +85,6 @@ STEPS = {
         OrdinaryStep(slowness.give_up_during_restart),
         OrdinaryStep(slowness.restart_application, 0.5),
         OrdinaryStep(pauses.pause_client, 0.5),
+        OrdinaryStep(reboots.reboot_among_many, 0.25, needs=("open",)),
     )
 }

@@ -9,6 +9,7 @@ The rules use only responses, the log, the doctor and the exits of agents:
   2. C{patient_clients_succeed}, C{leader_stays} and C{slow_is_not_frozen}, while disks or links are evenly slow.
   3. C{idle_agents_are_not_overloaded}: nothing is dropped, refused or blamed as overload.
   4. C{writes_apply_once}, also if a former leader passes them on.
+  5. C{running_agents_stay} in the catalog, while machines reboot in a large pool.
 
 In the end all agents restart, and the doctor must find nothing. An unexpected error in the log is a failure.
 """

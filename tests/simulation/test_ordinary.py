@@ -22,6 +22,7 @@ from txconsul.raft.slow_disk import DiskAction, DiskWatch
 from txconsul.rpc import suspicion
 from txconsul.serf import rejoining
 from txconsul.serf.rejoining import OwnCluster
+from txconsul.serf.snapshot import Snapshot
 from txconsul.storage import disk_thread
 
 SINGLE, THREE = OrdinarySetup("open", (1,)), OrdinarySetup("open", (3,))
@@ -54,6 +55,7 @@ SAMPLE = {
         "slow_disks slow_links slow_client_link give_up_during_restart restart_application stay_idle"
         " hand_over_on_slow_disks",
     ),
+    "reboots": (SINGLE, "reboot_among_many"),
     "federated": (
         FEDERATED,
         "restore_into_new_federation slow_wan accept_empty_primary replace_secondary promote_secondary",
@@ -113,6 +115,11 @@ class OrdinaryTests(SynchronousTestCase):
             "slow_is_not_frozen",
             "writes_apply_once",
         )
+
+    @slow
+    def test_reboots(self):
+        """Client agents reboot in a pool of more than thirty."""
+        self.assertPasses("reboots", "running_agents_stay")
 
     @slow
     def test_federated(self):
@@ -190,6 +197,11 @@ class MistakeTests(PlantedErrorCase):
         self.patch(rejoining, "FOLLOW_SECONDS", 0.0)
         for step in ("cut_off_client_during_move", "restart_servers_during_move"):
             self.assertFinds("clusters_stay_apart", SINGLE, step)
+
+    def test_incarnationForgotten(self):
+        """Agents that begin each run with the same incarnation."""
+        self.patch(Snapshot, "incarnation", 0)
+        self.assertFinds("running_agents_stay", SINGLE, "reboot_among_many")
 
     def test_lateReplyIsFailure(self):
         """Agents that give up a datacenter as soon as they suspect its servers."""
