@@ -66,8 +66,8 @@ class RedoLog:
 
     def clear(self) -> None:
         """Empty the log, if possible. That needs no sync, because it does no harm to repeat a complete batch."""
-        if self._may_have_entries:
-            with suppress(OSError):
+        with suppress(OSError):
+            if self._may_have_entries and os.path.getsize(self.path):
                 self._files.close(self._files.open(self.path, os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW))
 
     def begun_changes(self) -> dict[str, bytes | None]:
