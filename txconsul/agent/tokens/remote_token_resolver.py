@@ -442,7 +442,7 @@ class RemoteTokenResolver:
         except TxconsulError as error:
             if is_refusal(error) or ACLDisabled.text in str(error) or not self._extend_links(presented):
                 raise
-            self._log.error(type(error), "Error resolving roles and policies: error={error}", error=str(error))
+            self._log.error(type(error), "Error resolving roles and policies: error={error}", error=error)
 
     def _extend_links(self, token: str) -> bool:
         """Keep roles and policies that no server has renewed, if the token itself is current. Return whether it is."""
