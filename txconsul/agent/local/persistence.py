@@ -32,8 +32,7 @@ from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.storage.directory import sync_directory
-from txconsul.storage.file_writer import TEMPORARY, Changes, Content, FileName, FileWriter
-from txconsul.storage.redo_log import RedoLog
+from txconsul.storage.file_writer import TEMPORARY, Changes, Content, FileName, FileWriter, RedoLog
 
 R = TypeVar("R", bound=Record)
 
