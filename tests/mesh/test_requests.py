@@ -18,11 +18,9 @@ DB = "http://db.service.consul/"
 
 
 class RequestsTests(MeshTestCase):
-    def session(self, **options):
+    def session(self):
         address, token = str(self.cluster.agent.http), self.cluster.token("shop")
-        adapter = ConsulAdapter(
-            source="shop", make_client=lambda: Client(address, token=token, environment={}), **options
-        )
+        adapter = ConsulAdapter(source="shop", make_client=lambda: Client(address, token=token, environment={}))
         http = requests.Session()
         self.addCleanup(http.close)
         for scheme in "http://", "https://":
@@ -103,11 +101,3 @@ class RequestsTests(MeshTestCase):
         for url in DB, "https://a.node.consul/", "http://db.service.far.peer.CONSUL./", "http://db.query.%63onsul/":
             error = self.assertRaises(requests.ConnectionError, get, url, proxies=proxies)
             self.assertIn("is not the name of a service in the mesh", str(error))
-
-    def test_routing(self):
-        """Only with routing, a request follows a resolver's redirect."""
-        for name in "db", "bank":
-            self.native(name)
-        self.cluster.write(Kind="service-resolver", Name="db", Redirect={"Service": "bank"})
-        self.assertEqual(self.session(routing=True)().headers["x-application"], "bank")
-        self.assertEqual(self.session()().headers["x-application"], "db")

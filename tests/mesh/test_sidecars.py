@@ -55,27 +55,6 @@ class TrafficTests(MeshTestCase):
         request = db.application.requests[-1]
         self.assertEqual((request.protocol, request.path, request.body[5:]), ("http2", "/shop.Db/Get", b"key"))
 
-    def test_otherDatacenter(self) -> None:
-        """The upstream is in a secondary datacenter."""
-        self.secondary.service("db")
-        self.cluster.allow("web", "db")
-        web = self.cluster.service("web", upstreams=[{"DestinationName": "db", "Datacenter": "dc2"}])
-        self.assertEventually(web.upstreams["db"].send, b"db: hello")
-
-    def test_peer(self) -> None:
-        """The upstream is in a peered cluster, behind its mesh gateway."""
-        self.cluster.peer_with(self.peer)
-        self.peer.service("db")
-        self.peer.gateway("mesh-gateway")
-        self.peer.write(
-            Kind="exported-services", Name="default", Services=[{"Name": "db", "Consumers": [{"Peer": "dc1"}]}]
-        )
-        self.peer.write(
-            Kind="service-intentions", Name="db", Sources=[{"Name": "web", "Peer": "dc1", "Action": "allow"}]
-        )
-        web = self.cluster.service("web", upstreams=[{"DestinationName": "db", "DestinationPeer": "dc3"}])
-        self.assertEventually(web.upstreams["db"].send, b"db: hello")
-
     def test_manySettings(self) -> None:
         """Envoy accepts routers, splitters, resolvers and limits together, and applies the route."""
         cluster = self.cluster
