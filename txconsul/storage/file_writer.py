@@ -368,7 +368,8 @@ class _BatchWriter:
         for paths in related:
             for path in paths:
                 sets_of.setdefault(path, []).append(paths)
-        failed, seen = [*self._errors], set()
+        failed = [*self._errors]
+        seen: set[frozenset[FileName]] = set()
         for path in failed:  # it grows meanwhile
             for paths in {*sets_of.get(path, ())} - seen:
                 seen.add(paths)
