@@ -87,10 +87,11 @@ class LinkCache(Generic[R]):
         waiters: list[Deferred[None]] = []
         self._requests |= dict.fromkeys(ids, (self._seconds(), waiters))
         try:
-            rows, now = {digits(row.id): row for row in await request(ids)}, self._seconds()
+            replies = await request(ids)
+            rows, now = {digits(row.id): row for row in replies}, self._seconds()
             for id in ids:
-                entry = rows.get(digits(id)), now
-                self._rows.put(id, entry, memory_size((id, *entry)))
+                row: R | None = rows.get(digits(id))
+                self._rows.put(id, (row, now), memory_size((id, row, now)))
             return {row.id: row for row in rows.values()}
         finally:
             for id in ids:
