@@ -256,6 +256,9 @@ class Leaves(Protocol):
         @return: the response says whether it was cached. It fails if no certificate can be signed.
         """
 
+    def last_dns_names(self, name: str, token: str) -> tuple[str, ...]:
+        """Return the DNS names of the service's usable certificate that has any, and was requested last."""
+
     def of_mesh_gateway(
         self, token: str, min_index: int, seconds: float
     ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:

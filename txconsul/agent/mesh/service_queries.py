@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.connect.leaf_signing_requests import is_reserved_name
-from txconsul.connect.target_instances import without_unneeded_gateways
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries, gateways
@@ -23,6 +22,7 @@ from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, S
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention, IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
+from txconsul.records.mesh.target_instances import without_unneeded_gateways
 from txconsul.records.query import QueryOptions
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.jwt_providers import JWTProviders
@@ -141,6 +141,7 @@ def known_instances(
 ) -> Instances | None:
     """Like L{service_instances}, but None while they are unknown."""
     request = _instances_request(name, subset, datacenter, connect=connect)
+    nodes: Sequence[CheckServiceNode] | None
     nodes = queries.read(f"the instances of {name} in {datacenter}", reads.health_service_nodes, request)
     if nodes is None:
         return None

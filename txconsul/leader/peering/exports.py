@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, SERVICE, SERVICES
 from txconsul.connect.sni import exported_name
 from txconsul.connect.spiffe import GatewayID, ServiceID, trust_domain
-from txconsul.connect.target_instances import health_and_weight, without_unneeded_gateways
 from txconsul.errors import TxconsulError
 from txconsul.leader.peering.addresses import ADVERTISED_KEYS, MESH_GATEWAY, advertised_addresses
 from txconsul.records.base import Record
@@ -23,6 +22,7 @@ from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.filter import filter_for
 from txconsul.records.health import CRITICAL, MAINTENANCE, MAINTENANCE_IDS, PASSING, WARNING, HealthCheck
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
+from txconsul.records.mesh.target_instances import health_and_weight, without_unneeded_gateways
 from txconsul.records.peer_stream import ExportedInstances, ExportedServiceList, PeeringServerAddresses
 from txconsul.records.peering import PeeringTrustBundle
 from txconsul.state.db.watches import Key, instances_of_kind, mesh, service, table

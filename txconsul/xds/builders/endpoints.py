@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from operator import add
 
-from txconsul.connect.target_instances import health_and_weight
 from txconsul.language.duration import SECOND
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import Locality
+from txconsul.records.mesh.target_instances import health_and_weight
 from txconsul.steps import Steps
 from txconsul.xds.admin_address import AdminAddress
 from txconsul.xds.builders.addresses import address, is_ip, lookup_family

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from txconsul.connect.spiffe import ServiceID
-from txconsul.connect.target_instances import health_and_weight
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import PeeringServiceMeta, Upstream
@@ -24,6 +23,7 @@ from txconsul.records.mesh.discovery_chain import (
     DiscoveryResolver,
     DiscoveryTarget,
 )
+from txconsul.records.mesh.target_instances import health_and_weight
 from txconsul.records.peering import PeerTrust
 from txconsul.steps import Steps
 from txconsul.xds.builders.clusters import (

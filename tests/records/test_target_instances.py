@@ -2,11 +2,11 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect.target_instances import without_unneeded_gateways
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.config_entry.resolver import ServiceResolverSubset
 from txconsul.records.health import HealthCheck
+from txconsul.records.mesh.target_instances import without_unneeded_gateways
 
 WHOLE, SUBSET = ServiceResolverSubset(), ServiceResolverSubset(filter="Service.Meta.version == v2")
 
