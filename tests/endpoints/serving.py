@@ -17,6 +17,7 @@ from txconsul.door.door_context import AgentStatus
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import Read
 from txconsul.door.server_context import ServerContext
+from txconsul.door.term import Term
 from txconsul.driver import Waiter
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import RequestRefused
@@ -160,6 +161,10 @@ class Timers:
         """Remember."""
         self.renewed.append(session.id)
 
+    def is_expiring(self, session_id: str) -> bool:
+        """No session expires."""
+        return False
+
     def forget(self, session_id: str) -> None:
         """Remember."""
         self.forgotten.append(session_id)
@@ -231,6 +236,7 @@ class Served:
             expiry=None,
             timers=self.timers,
             servers_without=lambda feature: [],
+            consul_servers=list,
             unapplied=self.consensus.unapplied,
         )
         self.context = ServerContext(
@@ -280,7 +286,12 @@ class Served:
         """Ask without a token."""
         return self.door.call(method, request, Context())
 
+    def term(self) -> Term:
+        """Return the present term."""
+        return self.context.term
+
     def lead(self) -> None:
         """Become the leader."""
         self.context.status = self.context.status._replace(is_leader=True, leader_known=True, caught_up=True)
+        self.context.term = Term(self.context)
         self.door.leader_changed()

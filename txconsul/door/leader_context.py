@@ -13,9 +13,11 @@ from typing import Protocol
 
 from txconsul.door.pending_writes import PendingWrites
 from txconsul.errors import NotYetUpgraded
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.kv.sessions import Session
+from txconsul.serf.server_members import ServerParts
 
 
 class SessionTimers(Protocol):
@@ -23,6 +25,9 @@ class SessionTimers(Protocol):
 
     def renew(self, session: Session) -> None:
         """Restart the TTL of a session; nothing happens for a session without one."""
+
+    def is_expiring(self, session_id: str) -> bool:
+        """Return whether the end of an expired session is proposed, so that a renewal could not prevent it."""
 
     def forget(self, session_id: str) -> None:
         """Stop the TTL timer of a session that was destroyed."""
@@ -89,6 +94,8 @@ class LeaderContext:
     @ivar session_ttl_min: nanoseconds.
     @ivar any_key: keys with dot segments or a leading slash may be written.
     @ivar servers_without: returns the names of the servers of all datacenters that do not announce a feature.
+    @ivar consul_servers: returns the servers of this datacenter that run Consul.
+    @ivar has_seen_named_ports: a write has concerned an instance with named ports, so a pending one may have some.
     @ivar since: when this server became the leader, and C{first_index} its applied index then.
     """
 
@@ -104,10 +111,16 @@ class LeaderContext:
     expiry: ExpirySupport
     timers: SessionTimers
     servers_without: Callable[[str], list[str]]
+    consul_servers: Callable[[], list[ServerParts]]
     unapplied: Callable[[], list[object] | None]
     pending: PendingWrites = field(default_factory=PendingWrites, init=False)
     since: float = field(default=0.0, init=False)
     first_index: int = field(default=0, init=False)
+    has_seen_named_ports: bool = field(default=False, init=False)
+    log: ThrottledLog = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.log = ThrottledLog(self.clock, "txconsul.leader")
 
     def require_servers_with(self, feature: str, setting: str) -> None:
         """

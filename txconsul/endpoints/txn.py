@@ -26,6 +26,7 @@ from txconsul.endpoints.catalog.registration import (
 )
 from txconsul.endpoints.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.endpoints.mesh import envoy_customizations
+from txconsul.endpoints.mixed_servers import NamedPorts
 from txconsul.errors import RequestRefused, TooLarge
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.services import NodeService
@@ -73,6 +74,7 @@ class _WriteContext(NamedTuple):
 
     leader: LeaderContext
     permissions: WritePermissions
+    named_ports: NamedPorts
 
 
 def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _WriteContext | None) -> TxnOp:
@@ -151,15 +153,17 @@ def _prepare_service_read(op: TxnServiceOp) -> TxnServiceOp:
 def _prepare_service(
     store: Store, op: TxnServiceOp, authorizer: Authorizer, write_context: _WriteContext
 ) -> TxnServiceOp:
-    leader, permissions = write_context
+    leader, permissions, named_ports = write_context
     refuse_peer("apply", op.service.peer_name)
     service = prepare_service(op.service)
     if op.verb in _DELETIONS:
         require_service_write(authorizer, service)
         permissions.require_stored_service(op.node, service.id)
+        named_ports.note_deletion(op.node, service.id)
     else:
         permissions.require_service(op.node, service)
         envoy_customizations.require_in_catalog(store, leader, authorizer, op.node, service)
+        service = named_ports.service_to_propose(op.node, service)
     return msgspec.structs.replace(op, service=service)
 
 
@@ -185,9 +189,10 @@ def _prepare_all(
     if len(ops) > TXN_OPS_MAX:  # no agent sends more, but other programs can use RPC
         raise TooLarge(f"Transaction contains too many operations ({len(ops)} > {TXN_OPS_MAX})")
     prepared, errors = [], []
-    write_context = (
-        None if leader is None else _WriteContext(leader, WritePermissions(store, leader.pending, authorizer))
-    )
+    write_context = None
+    if leader is not None:
+        permissions = WritePermissions(store, leader.pending, authorizer)
+        write_context = _WriteContext(leader, permissions, NamedPorts(store, leader))
     for position, op in enumerate(ops):
         try:
             prepared.append(_prepare(store, op, authorizer, write_context))

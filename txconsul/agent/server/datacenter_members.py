@@ -16,6 +16,7 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.language.host_port import split_address
 from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
+from txconsul.records.raft.log import Configuration
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id, release_of, server_of, without_feature
@@ -39,6 +40,16 @@ def servers_without(pools: Iterable[GossipPool | None], feature: str) -> list[st
     """The servers in these pools that do not announce a feature, as C{name.datacenter}."""
     older = without_feature([server for pool in pools for server in servers_in(pool)], feature)
     return sorted({f"{server.short_name}.{server.datacenter}" for server in older})
+
+
+def consul_servers(servers: Iterable[ServerParts], group: Configuration) -> list[ServerParts]:
+    """Return the servers that run Consul and may apply the log: the alive ones, and all that are in the Raft group."""
+    return [
+        server
+        for server in servers
+        if server.release == (0, 0, 0)
+        and (server.status is MemberStatus.ALIVE or any(server.id == member.id for member in group.servers))
+    ]
 
 
 class Alone:

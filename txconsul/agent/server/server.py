@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 
 from txconsul.acl.token_uses import TokenUses
 from txconsul.agent.environment import Environment
-from txconsul.agent.server.datacenter_members import Alone
+from txconsul.agent.server.datacenter_members import Alone, consul_servers
 from txconsul.agent.server.kv_history import EventRecorder
 from txconsul.agent.server.leader_duties import LeaderDuties
 from txconsul.agent.server.mesh_and_peering import make_mesh
@@ -42,6 +42,7 @@ from txconsul.door.door_context import AgentStatus, Ask, RequestForwarder
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import disable_feature
 from txconsul.door.server_context import ServerContext
+from txconsul.door.term import Term
 from txconsul.door.token_resolver import NewTokens, StateTokenResolver, is_in_replica, is_own_token
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.ca import ConnectDisabled
@@ -218,9 +219,9 @@ class ServerService(ReportingMultiService, Observer):
             releases=group.releases,
             slices=slices,
         )
-        positions = CoordinateUpdates(self.consensus.propose, clock, settings.coordinate_period)
-        expiry = KeyExpiry(self.store, self.consensus, group.releases, environment.wall_ns, clock)
-        timers = SessionTTL(self.store, self._ask, settings.datacenter, clock, metrics)
+        positions = CoordinateUpdates(self._term, clock, settings.coordinate_period)
+        expiry = KeyExpiry(self.store, self.consensus, group.releases, environment.wall_ns, clock, self._term)
+        timers = SessionTTL(self.store, self._term, settings.datacenter, clock, metrics)
         self.leader = LeaderContext(
             clock.seconds,
             environment.new_id,
@@ -233,13 +234,16 @@ class ServerService(ReportingMultiService, Observer):
             expiry=expiry,
             timers=timers,
             servers_without=servers_without,
+            consul_servers=lambda: consul_servers(lan_servers(), self.consensus.configuration),
             unapplied=self.consensus.unapplied,
         )
         self.autopilot = Autopilot(
             self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence
         )
         primary = settings.primary or settings.datacenter
-        agreement = PrimaryAgreement(self.store, self.consensus, settings.datacenter, primary, lan_servers, wan_servers)
+        agreement = PrimaryAgreement(
+            self.store, self.consensus, settings.datacenter, primary, lan_servers, wan_servers, self._term
+        )
         acl = replace(
             acl,
             keeps_own_tokens=lambda: bool(self.store.acl_tokens.bootstrap_index) and agreement.is_becoming_secondary(),
@@ -258,7 +262,7 @@ class ServerService(ReportingMultiService, Observer):
             metrics,
             dial_peer,
             agreement,
-            lambda: self.consensus.is_restoring,
+            self._term,
             lambda: self.duties.sources.of(settings.primary),
         )
         kv_events = None
@@ -334,7 +338,6 @@ class ServerService(ReportingMultiService, Observer):
         self.duties: LeaderDuties = LeaderDuties(
             settings,
             self.context,
-            self.door,
             self.consensus,
             self.autopilot,
             group,
@@ -359,6 +362,9 @@ class ServerService(ReportingMultiService, Observer):
     def _ask(self, method: str, request: object, context: Context) -> object:
         """Call the door, for the parts that are made before it."""
         return self.door.call(method, request, context)
+
+    def _term(self) -> Term:
+        return self.context.term
 
     def _risks_promotion(self) -> bool:
         """
@@ -481,6 +487,7 @@ class ServerService(ReportingMultiService, Observer):
             return
         self._barriers.add((self._clock.seconds() - started) * 1000)
         self.context.status = self.context.status._replace(is_leader=True, leader_known=True, caught_up=True)
+        self.context.term = Term(self.context)
         self.duties.startService()
         self.autopilot.check_health()
         self.door.leader_changed()
@@ -489,6 +496,7 @@ class ServerService(ReportingMultiService, Observer):
 
     def _on_restore(self) -> None:
         """Restart the duties after an operator has restored a snapshot."""
+        self.context.term = Term(self.context)
         for listener in self.on_restore:
             listener()
         here = self._settings.datacenter

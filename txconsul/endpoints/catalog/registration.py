@@ -19,6 +19,7 @@ from txconsul.endpoints.catalog.check_updates import after_registration
 from txconsul.endpoints.catalog.large_removals import before_deregistration, before_registration
 from txconsul.endpoints.mesh import envoy_customizations
 from txconsul.endpoints.mesh.service_validation import check_service
+from txconsul.endpoints.mixed_servers import NamedPorts
 from txconsul.errors import InvalidRequest
 from txconsul.language.uuids import UUID_TEXT
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest, node_of
@@ -137,6 +138,8 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
     for check in checks:
         _validate_check(store, request.node, service, check)
         permissions.require_check(check)
+    if service is not None:
+        service = NamedPorts(store, leader).service_to_propose(request.node, service)
     moves = _changes_locality(store, request, service) and not leader.servers_without(LIMITS_AND_LOCALITY)
     return msgspec.structs.replace(
         request, service=service, check=None, checks=checks or None, token="", updates_locality=moves

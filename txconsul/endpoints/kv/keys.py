@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Rows, read, write
+from txconsul.endpoints.mixed_servers import check_deleted_prefix
 from txconsul.endpoints.unapplied_writes import may_begin_lock_delay
 from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded, Unavailable
 from txconsul.language.duration import MILLISECOND
@@ -136,7 +137,7 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
 
     @param leader: None where nothing is written.
     @return: False if the key's lock is delayed; lock delays go by the leader's clock, so they are not in the log.
-    @raise InvalidRequest: no key, or an unknown verb.
+    @raise InvalidRequest: no key, an unknown verb, or a prefix that Consul's servers would delete differently.
     @raise BadRequest: the key has a dot segment.
     @raise PermissionDenied: the token may not do this.
     """
@@ -144,6 +145,8 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
         raise InvalidRequest("Must provide key")
     if op == "delete-tree":
         authorizer.require("write-prefix", "key", entry.key)
+        if leader is not None:
+            check_deleted_prefix(leader, entry.key)
     elif op in WRITE_VERBS or op == "check-not-exists":
         authorizer.require("write", "key", entry.key)
         if op in STORING_VERBS and b"." in entry.key and leader is not None and not leader.any_key:

@@ -467,6 +467,15 @@ def _same_service(service: NodeService, other: NodeService) -> bool:
     return replace(service, **_UNCOMPARED_OF_SERVICE) == replace(other, **_UNCOMPARED_OF_SERVICE)
 
 
+def same_apart_from_ports(service: NodeService, other: NodeService) -> bool:
+    """Return whether writing one version of an instance over another would change at most its named ports."""
+    first, second = (
+        replace(one, ports=(), weights=_valid_weights(one.weights), locally_registered_as_sidecar=False)
+        for one in (service, other)
+    )
+    return _same_service(first, second)
+
+
 def _same_check(check: HealthCheck, other: HealthCheck) -> bool:
     if check.node.lower() != other.node.lower():
         return False
