@@ -393,6 +393,18 @@ class CheckTests(SynchronousTestCase):
         self.assertIn(b"Note: Servers run 1.7.3. Move by a snapshot", outcome.out)
         self.assertEqual(outcome.status, 0)
 
+    def test_transparentProxies(self):
+        """A snapshot is advised if a proxy has that mode, or may get it from a config entry."""
+        for mode in ("transparent", "direct"):
+            for state in (
+                State().sidecar(mode=mode),
+                State().entry("proxy-defaults", "global", Mode=mode),
+                State().entry("service-defaults", "web", Mode=mode),
+            ):
+                outcome = invoke("migrate", "check", self.save(state.archive()))
+                is_advised = b"Note: The mesh has transparent proxies. Move by a snapshot" in outcome.out
+                self.assertEqual((is_advised, outcome.status), (mode == "transparent", 0))
+
     def test_hostNames(self):
         """The warning about Unbound is a note, since a snapshot does not show which resolver is used."""
         state = State().service("v4", address="10.0.0.1").service("v6", address="fd00::1").service("of-node")

@@ -15,6 +15,8 @@ from txconsul.errors import Corrupt
 from txconsul.language.go.flags import LIST, STRING, Flag
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.catalog.services import SERVERS_SERVICE
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.operator.object_problems import DIFFERS, FAILS, ObjectProblem
 from txconsul.records.operator.snapshot import SnapshotMeta
 
@@ -103,6 +105,11 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
         yield "Remove 'bootstrap' and 'bootstrap_expect = 1' from the files and flags of every server."
     if others := sorted({version or "an unknown version" for version in versions if not version.startswith("1.21.")}):
         yield f"Servers run {', '.join(others)}. Move by a snapshot: only Consul 1.21 can be mixed with txconsul."
+    if _has_transparent_proxies(store):
+        yield (
+            "The mesh has transparent proxies. Move by a snapshot: mixed servers can give one virtual address to "
+            "different services."
+        )
     if store.tables.acl.tokens.rows:
         yield "A write needs permission for all that it changes, such as the sidecar of a service that it deregisters."
     if names := _services_with_host_names(store):
@@ -118,6 +125,13 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
     )
     if not has_files:
         yield "No configuration files were checked. Name them with -config-dir."
+
+
+def _has_transparent_proxies(store: Store) -> bool:
+    """Return whether a proxy, or a config entry with defaults for proxies, has that mode."""
+    entries = store.tables.config_entries.rows.values()
+    modes = {entry.mode for entry in entries if isinstance(entry, ProxyConfigEntry | ServiceConfigEntry)}
+    return "transparent" in modes | {service.proxy.mode for service in store.tables.services.rows.values()}
 
 
 def _services_with_host_names(store: Store) -> list[str]:
