@@ -10,17 +10,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, NamedTuple, TypeVar
 
-from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
-from txconsul.door.method_registry import Method, call_method
+from txconsul.door.method_registry import Method
+from txconsul.door.server_context import ServerContext
+from txconsul.door.term import INTERRUPTIONS, Term
 from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
 from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
 from txconsul.endpoints.operator.feature_gates import gate_state, gate_write, log_lack_of_effect, stored_gates
 from txconsul.errors import error_text
-from txconsul.interfaces import ICaller
+from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
@@ -31,19 +32,20 @@ from txconsul.records.operator.autopilot import (
     SystemMetadataEntry,
     SystemMetadataRequest,
 )
-from txconsul.records.query import ITSELF
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import VIRTUAL_IPV6, server_of
 from txconsul.state.catalog.virtual_ips import IPV6_SWITCH
 from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
-from txconsul.state.origin import ASSIGNED, ORIGIN_KEY, is_new_state, stored_origin
+from txconsul.state.origin import ASSIGNED, ORIGIN_KEY, SPARED_KEY, is_new_state, stored_origin
 from txconsul.state.store import Store
 
 #: The features of this release. C{virtual-ips}: services of the mesh get virtual addresses, and with
 #: C{virtual-ips-term-gateway} those behind terminating gateways, too. C{intention-format}: intentions are config
 #: entries.
 FEATURES = {"virtual-ips": "true", "virtual-ips-term-gateway": "true", FORMAT: FORMAT_OF_ENTRIES}
+#: Seconds before interrupted writes are repeated. Other duties wait longer, so the origin still comes first.
+RETRY_SECONDS = 0.5
 _log = Logger("txconsul.leader")
 
 Request = TypeVar("Request")
@@ -64,12 +66,13 @@ class FirstWrite(NamedTuple, Generic[Request]):
     is_awaited: bool = False
 
 
-class FirstWrites(Service, Generic[Request]):
-    """While leading: write what is missing. If a write fails, the next leader repeats it."""
+class FirstWrites(StateWatcher, Generic[Request]):
+    """While leading: write what is missing. An interrupted write is repeated soon, others by the next leader."""
 
-    def __init__(self, door: ICaller, missing: Callable[[], Iterable[FirstWrite[Request]]], job: Job) -> None:
+    def __init__(self, server: ServerContext, missing: Callable[[], Iterable[FirstWrite[Request]]], job: Job) -> None:
         """@param missing: one of the functions below. It may look at the state again after each write."""
-        self._door = door
+        super().__init__(server.store, server.clock)
+        self._server = server
         self._missing = missing
         self._job = job
         self._has_failed = False
@@ -82,37 +85,41 @@ class FirstWrites(Service, Generic[Request]):
             self._job.idle()
         return [self._job]
 
-    def startService(self) -> None:
-        """Leadership was gained."""
-        super().startService()
+    def _check(self) -> None:
         self._has_failed = False
-        Deferred.fromCoroutine(self._write_missing())
+        Deferred.fromCoroutine(self._write_missing(self._server.term))
 
-    async def _write_missing(self) -> None:
+    async def _write_missing(self, term: Term) -> None:
         for write in self._missing():
-            done = call_method(self._door.call, write.method, write.request, ITSELF)
+            done = term.write(write.method, write.request)
             done.addCallbacks(self._on_written, self._on_failure, errbackArgs=(write,))
-            if write.is_awaited:
-                await done
-                if not self.running:
-                    return
+            if write.is_awaited and (await done or not self.running):
+                return
 
     def _on_written(self, _: object) -> None:
         if not self._has_failed:
             self._job.succeeded()
 
-    def _on_failure(self, reason: Failure, write: FirstWrite[Request]) -> None:
-        if not write.problem:
-            return
-        self._has_failed = True
-        self._job.failed(f"{write.problem}: {error_text(reason)}", lasting=True)
-        _log.emit(write.level, "{problem}: {error}", problem=write.problem, error=error_text(reason))
+    def _on_failure(self, reason: Failure, write: FirstWrite[Request]) -> bool:
+        """Report a failure, or plan to decide again. Return whether the write was only interrupted."""
+        if is_interrupted := bool(reason.check(*INTERRUPTIONS)):
+            self._check_in(RETRY_SECONDS)
+        elif write.problem:
+            self._has_failed = True
+            self._job.failed(f"{write.problem}: {error_text(reason)}", lasting=True)
+            _log.emit(write.level, "{problem}: {error}", problem=write.problem, error=error_text(reason))
+        return is_interrupted
 
 
-def origin(store: Store, datacenter: str, new_id: Callable[[], str]) -> Iterator[FirstWrite[SystemMetadataRequest]]:
+def origin(
+    store: Store, datacenter: str, new_id: Callable[[], str], *, takes_snapshots: bool = False
+) -> Iterator[FirstWrite[SystemMetadataRequest]]:
     """Yield the write of the data's origin, if the state has none. It must come before the other writes."""
+    is_new = is_new_state(store)
+    if is_new and takes_snapshots:  # first, since the state no longer counts as new when it has an origin
+        yield _metadata_write(datacenter, SPARED_KEY, "{}")
     if not stored_origin(store):
-        yield _metadata_write(datacenter, ORIGIN_KEY, ("" if is_new_state(store) else ASSIGNED) + new_id())
+        yield _metadata_write(datacenter, ORIGIN_KEY, ("" if is_new else ASSIGNED) + new_id())
 
 
 def autopilot_settings(

@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
 ORIGIN_KEY = "txconsul-origin"
 ASSIGNED = "assigned-"
+#: The first leader also writes this key, if it takes scheduled snapshots. It lists the archives of earlier clusters.
+SPARED_KEY = "txconsul-spared-archives"
 
 
 def stored_origin(store: Store) -> str:

@@ -21,7 +21,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.reloadable import Part, at_once
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
-from txconsul.agent.server.bootstrap_expect import BootstrapExpect, MissingBootstrap
+from txconsul.agent.server.bootstrap_expect import BootstrapExpect, MissingBootstrap, ask_for_group
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
 from txconsul.agent.server.datacenter_members import ServersOfPool, servers_in, servers_without
 from txconsul.agent.server.endpoint_modules import load_endpoint_modules
@@ -36,6 +36,7 @@ from txconsul.agent.server.settings import reloadable_snapshots, server_settings
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving, ScheduledSnapshots
+from txconsul.agent.snapshots.spared_archives import SparedArchives
 from txconsul.agent.streaming.remote_streams import RemoteStreams
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.agent_tokens import AgentTokens
@@ -231,7 +232,7 @@ class ServerDelegate(ReportingMultiService):
             configuration.bootstrap_expect,
             configuration.datacenter,
             group.parts,
-            routing.peers,
+            partial(ask_for_group, routing),
             self.server.consensus,
             network.clock,
         )
@@ -275,6 +276,7 @@ class ServerDelegate(ReportingMultiService):
             return
         ScheduledSnapshots(
             destinations,
+            SparedArchives(server.context.store, server.door, self._configuration.datacenter),
             server.context.snapshots,
             stores.archives,
             settings.interval,

@@ -16,7 +16,6 @@ from txconsul.agent.server.mesh_and_peering import Mesh
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.consensus import Consensus
-from txconsul.door.dispatcher import Door
 from txconsul.door.server_context import ServerContext
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.expiry import ACLExpiry
@@ -70,7 +69,6 @@ class LeaderDuties(ReportingMultiService):
         self,
         settings: ServerSettings,
         server: ServerContext,
-        door: Door,
         consensus: Consensus,
         autopilot: Autopilot,
         group: ServerPool,
@@ -84,7 +82,7 @@ class LeaderDuties(ReportingMultiService):
     ) -> None:
         """@param writers: the duties that the leader context has already: coordinate updates and key expiry."""
         super().__init__()
-        self._settings, self._door, self._environment = settings, door, environment
+        self._settings, self._environment = settings, environment
         self._server = server
         store, clock, datacenter = server.store, server.clock, settings.datacenter
         self.timers = timers
@@ -103,12 +101,7 @@ class LeaderDuties(ReportingMultiService):
             KeyReplicator(server, row, sources.of(row.source_datacenter), self._wall) for row in settings.kv_replication
         ]
         self._acl_initialization = ACLInitialization(
-            store,
-            consensus.propose,
-            initial=settings.initial_token,
-            new_id=environment.new_id,
-            wall=self._wall,
-            clock=clock,
+            server, initial=settings.initial_token, new_id=environment.new_id, wall=self._wall
         )
         self._takeover = Takeover(agreement, clock, partial(self._prepare_takeover, agreement))
         for replicator in (*(self._acl_replication or ()), *self._replicators):
@@ -119,7 +112,7 @@ class LeaderDuties(ReportingMultiService):
         server.unseen = unseen = UnseenAgents(store, environment.now_utc, lambda: server.secure)
         self.reconcile = Reconcile(
             store,
-            door,
+            lambda: server.term,
             consensus,
             membership,
             group,
@@ -136,8 +129,11 @@ class LeaderDuties(ReportingMultiService):
             *([mesh.authority] if mesh.authority is not None else ()),
             self.timers,
             *writers,
-            Tombstones(store, door, datacenter, clock),
-            self._first_writes("origin", lambda: origin(store, datacenter, environment.new_id)),
+            Tombstones(server),
+            self._first_writes(
+                "origin",
+                lambda: origin(store, datacenter, environment.new_id, takes_snapshots=settings.takes_snapshots),
+            ),
             self._first_writes("Autopilot", lambda: autopilot_settings(store, datacenter, settings.autopilot)),
             *(
                 [self._first_writes("feature gates", lambda: feature_gates(store, settings.feature_gates))]
@@ -204,13 +200,13 @@ class LeaderDuties(ReportingMultiService):
         return pack_time(self._environment.wall_ns())
 
     def _first_writes(self, subject: str, missing: Callable[[], Iterable[FirstWrite[Request]]]) -> Service:
-        return FirstWrites(self._door, missing, Job("initialization", self._server.clock.seconds, subject))
+        return FirstWrites(self._server, missing, Job("initialization", self._server.clock.seconds, subject))
 
     def _mesh_duties(self, group: ServerPool) -> Iterator[Service]:
         server, datacenter = self._server, self._settings.datacenter
         if self._settings.connect:
             yield self._first_writes("features", lambda: features(server.store, datacenter, group.members()))
-            yield APIGateways(server.store, server.consensus.propose, self._wall, server.clock)
+            yield APIGateways(server, self._wall)
             yield Federation(server, datacenter, self._settings.federation_state_interval)
 
     def _acl_duties(self) -> Iterator[Service]:
@@ -218,10 +214,9 @@ class LeaderDuties(ReportingMultiService):
         settings, server = self._settings, self._server
         if not settings.access:
             return
-        store, propose, clock, wall = server.store, server.consensus.propose, server.clock, self._wall
         if not settings.primary:
             yield self._takeover.after(self._acl_initialization)
-        yield ACLExpiry(store, propose, with_global=not settings.primary, wall=wall, clock=clock)
+        yield ACLExpiry(server, with_global=not settings.primary, wall=self._wall)
         yield PolicyWarnings(server, default=settings.access == "allow")
         if self._acl_replication is not None:
             yield self._takeover.after(self._acl_replication)

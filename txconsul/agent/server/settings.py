@@ -57,6 +57,7 @@ class ServerSettings(Record, frozen=True):
     @ivar peering: whether there may be cluster peers.
     @ivar kv_events: how much of the keys' changes is kept, if the stores have a history.
     @ivar kv_replication: which keys are copied from other datacenters.
+    @ivar takes_snapshots: whether scheduled snapshots are configured.
     """
 
     id: str
@@ -90,10 +91,12 @@ class ServerSettings(Record, frozen=True):
     peering: bool = True
     kv_events: HistoryLimits = HistoryLimits()
     kv_replication: tuple[KeyReplication, ...] = ()
+    takes_snapshots: bool = False
 
 
 def server_settings(configuration: AgentConfiguration, node_id: str, registration: RegisterRequest) -> ServerSettings:
     """Return a server's settings. @param registration: the catalog entry of its node."""
+    snapshots = configuration.snapshot_agent
     return ServerSettings(
         id=node_id,
         name=configuration.node_name,
@@ -135,6 +138,7 @@ def server_settings(configuration: AgentConfiguration, node_id: str, registratio
             configuration.kv_events.max_entries, configuration.kv_events.max_bytes, configuration.kv_events.max_age
         ),
         kv_replication=replications_of(configuration.kv_replication, configuration.datacenter),
+        takes_snapshots=bool(snapshots.interval and (snapshots.directories or snapshots.buckets)),
     )
 
 

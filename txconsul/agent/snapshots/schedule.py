@@ -11,7 +11,7 @@ from __future__ import annotations
 import calendar
 import re
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from math import nan
 from threading import Event
 from typing import NamedTuple, TypeVar
@@ -24,6 +24,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.destination_worker import HANGS, DestinationWorker, NewWorker
 from txconsul.agent.snapshots.archive_verification import Restored, Trial, VerificationFailed, Verify
+from txconsul.agent.snapshots.spared_archives import SparedArchives, archives_to_spare
 from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
@@ -40,6 +41,8 @@ RETRY = Backoff(5.0, 300.0, factor=1.5)
 SLOWEST_BYTES_PER_SECOND = 1 << 19
 #: The same for the deletion of old archives, in seconds for each.
 DELETION_SECONDS = 1.0
+#: Seconds for which a new cluster's schedule waits for the first writes of its leader.
+_FIRST_WRITES_SECONDS = 0.1
 _VERIFIED, _UNVERIFIED = ".snap", ".unproven"
 _TIME = "%Y%m%dT%H%M%SZ"
 
@@ -115,22 +118,25 @@ class Archiving(NamedTuple):
             raise
         return restored
 
-    def surplus(self, sizes: Mapping[str, int], until: float) -> list[str]:
+    def surplus(self, sizes: Mapping[str, int], until: float, spared: Container[int] = ()) -> list[str]:
         """
         Return the names of the archives beyond C{retain}, and of the unverified files that were taken C{until} a time.
 
         Only the leader writes archives, so such a file is from a server that was killed or no longer leads.
+
+        @param spared: the times of archives that stay in addition to C{retain}.
         """
-        old = list(self.names.times(sizes).values())[: -self.retain] if self.retain else []
+        counted = [name for taken, name in self.names.times(sizes).items() if taken not in spared]
+        old = counted[: -self.retain] if self.retain else []
         return old + [name for taken, name in self.names.times(sizes, _UNVERIFIED).items() if taken <= until]
 
-    def clean(self, until: float) -> list[str]:
+    def clean(self, until: float, spared: Container[int] = ()) -> list[str]:
         """Delete the L{surplus} files. @return: the errors."""
         try:
             sizes = self.storage.sizes()
         except (TxconsulError, OSError) as error:
             return [str(error)]
-        problems = self._delete(self.surplus(sizes, until))
+        problems = self._delete(self.surplus(sizes, until, spared))
         verified = self.names.times(sizes)
         oldest_kept = list(verified)[-self.retain] if 0 < self.retain <= len(verified) else 0
 
@@ -172,6 +178,7 @@ class _Schedule:
     def __init__(
         self,
         archiving: Archiving,
+        spared: SparedArchives,
         archives: ArchiveAccess,
         new_worker: NewWorker,
         interval: float,
@@ -179,7 +186,9 @@ class _Schedule:
         now_utc: Callable[[], float],
         metrics: Metrics,
     ) -> None:
-        self._archiving, self._archives = archiving, archives
+        self._archiving, self._spared, self._archives = archiving, spared, archives
+        #: The spared archives that the log has named.
+        self._named: set[int] = set()
         self._interval, self._clock, self._now_utc = interval, clock, now_utc
         self._location = archiving.storage.location
         self._thread = new_worker(self._location)
@@ -267,13 +276,39 @@ class _Schedule:
         raise _Stopped
 
     async def _clean(self, stopped: Event, until: int, files: int) -> None:
-        for problem in await self._run(stopped, self._archiving.clean, until, extra_seconds=files * DELETION_SECONDS):
+        seconds = files * DELETION_SECONDS
+        for problem in await self._run(
+            stopped, self._archiving.clean, until, self._spared.times, extra_seconds=seconds
+        ):
             _log.warn("Cannot delete an old snapshot: {problem}", problem=problem)
+
+    async def _spare_earlier(self, stopped: Event, sizes: Mapping[str, int]) -> None:
+        """Spare the newest archive if it is from before this cluster, and name the spared ones in the log."""
+        times = self._archiving.names.times(sizes)
+        last, found = max(times, default=0), set[int]()
+        if self._spared.must_add(last):
+            if last:
+                arguments = self._archiving.storage, times, self._worker.progress
+                seconds = sizes[times[last]] / SLOWEST_BYTES_PER_SECOND
+                found = await self._run(stopped, archives_to_spare, *arguments, extra_seconds=seconds)
+            await self._spared.add(found, max(int(self._now_utc()), last + 1))
+        present = times.keys() & self._spared.times
+        for taken in sorted(present - self._named):
+            _log.warn(
+                "{name} may be the last backup of an earlier cluster. It stays in addition to retain, until you restore"
+                " or delete it: destination={location}",
+                name=times[taken],
+                location=self._location,
+            )
+        self._named = present
 
     async def _take_if_due(self, stopped: Event) -> float:
         """Take a snapshot if it is time for one. @return: seconds until the next one."""
         archiving, job = self._archiving, self.job
+        if not self._spared.are_known:
+            return _FIRST_WRITES_SECONDS
         sizes = await self._run(stopped, archiving.storage.sizes)
+        await self._spare_earlier(stopped, sizes)
         times, now = archiving.names.times(sizes), self._now_utc()
         last = max(times, default=0)
         if last:
@@ -282,7 +317,7 @@ class _Schedule:
         await self._run(stopped, archiving.storage.check)
         is_due = not last <= now < last + self._interval  # a time in the future says nothing: a clock was wrong
         taken = max(int(now), last + 1) if is_due else last
-        if surplus := archiving.surplus(sizes, taken):  # this comes first, since the disk may be full
+        if surplus := archiving.surplus(sizes, taken, self._spared.times):  # first, since the disk may be full
             await self._clean(stopped, taken, len(surplus))
         if not is_due:
             self._failed_attempts = 0
@@ -316,6 +351,7 @@ class ScheduledSnapshots(Service):
     def __init__(
         self,
         destinations: Sequence[Archiving],
+        spared: SparedArchives,
         archives: ArchiveAccess,
         new_worker: NewWorker,
         interval: float,
@@ -330,7 +366,8 @@ class ScheduledSnapshots(Service):
         @param now_utc: the time of day, in seconds since 1970.
         """
         self._schedules = [
-            _Schedule(archiving, archives, new_worker, interval, clock, now_utc, metrics) for archiving in destinations
+            _Schedule(archiving, spared, archives, new_worker, interval, clock, now_utc, metrics)
+            for archiving in destinations
         ]
         self.jobs = [schedule.job for schedule in self._schedules]
         metrics.gauges(self._gauges)

@@ -1,0 +1,136 @@
+"""A new cluster finds the archives of a lost one. It takes a snapshot every minute, and keeps one."""
+
+import os
+from pathlib import Path
+
+from twisted.logger import capturedLogs
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.server import leader_duties
+from txconsul.agent.snapshots import spared_archives
+from txconsul.agent.snapshots.schedule import ArchiveNames
+from txconsul.agent.snapshots.storage import Directory
+from txconsul.leader.cluster_initialization import origin
+from txconsul.state.origin import SPARED_KEY
+from txconsul.testing import MemoryCluster
+
+INTERVAL = 60
+
+
+class SparedTests(SynchronousTestCase):
+    """All clusters have the same directory, and their clocks begin at the same time."""
+
+    def setUp(self):
+        self.path = Path(self.mktemp()).absolute()
+        self.path.mkdir()
+        self.cluster = None
+
+    def found(self, servers=1, retain=1):
+        """Lose the running cluster, start an empty one, and let it take some snapshots."""
+        if self.cluster is not None:
+            self.cluster.stop()
+        snapshot = {"interval": f"{INTERVAL}s", "retain": retain}
+        settings = {"snapshot_agent": {"snapshot": snapshot, "local_storage": {"path": str(self.path)}}}
+        self.cluster = MemoryCluster(servers, configuration={**settings, "disable_coordinates": True}).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(2.5 * INTERVAL)
+
+    def names(self):
+        return sorted(os.listdir(self.path))
+
+    def replace_lost_cluster(self, servers=1):
+        """Return the name of the last archive of a cluster that is then replaced."""
+        self.found(retain=2)
+        last = self.names()[-1]
+        self.found(servers)
+        return last
+
+    def earlier_names(self):
+        """Return the names of all archives but the newest, after one more snapshot."""
+        self.cluster.advance(INTERVAL)
+        return self.names()[:-1]
+
+    def test_inAddition(self):
+        """Only the newest archive of the lost cluster stays, beside the retained one."""
+        self.assertEqual([self.replace_lost_cluster()], self.earlier_names())
+
+    def test_logged(self):
+        """The log names it once."""
+        with capturedLogs() as events:
+            last = self.replace_lost_cluster()
+        self.assertEqual([event["name"] for event in events if "last backup" in event["log_format"]], [last])
+
+    def test_nextLeader(self):
+        """The next leader spares the same archive."""
+        last = self.replace_lost_cluster(3)
+        self.cluster.leader().kill()
+        self.cluster.advance(INTERVAL)
+        self.assertEqual(self.earlier_names(), [last])
+
+    def test_secondEmptyCluster(self):
+        """A further new cluster spares it too, and the archive of the cluster before."""
+        self.replace_lost_cluster()
+        before = self.names()
+        self.found()
+        self.assertEqual(self.earlier_names(), before)
+
+    def test_unreadable(self):
+        """If the newest archive cannot be read, the oldest stays too, since it may be a spared one."""
+        self.replace_lost_cluster()
+        before, read = self.names(), Directory.read
+
+        def refuse_earlier(storage, name):
+            if name in before:
+                raise PermissionError(name)
+            return read(storage, name)
+
+        self.patch(Directory, "read", refuse_earlier)
+        self.found()
+        self.assertEqual(self.earlier_names(), before)
+
+    def test_damaged(self):
+        """A damaged archive is spared like any other, and does not stop the snapshots."""
+        names = [ArchiveNames("dc1").name(taken) for taken in (1, 2)]
+        for name in names:
+            (self.path / name).write_bytes(b"no archive")
+        self.found()
+        self.assertEqual(self.earlier_names(), names[1:])
+
+    def test_restored(self):
+        """After its restore, it counts like any other."""
+        archive = (self.path / self.replace_lost_cluster()).read_bytes()
+        self.assertEqual(self.cluster.leader().ask("PUT", "/v1/snapshot", archive).status, 200)
+        self.assertEqual(self.earlier_names(), [])
+
+    def test_deleted(self):
+        """No other archive takes the place of a deleted one."""
+        (self.path / self.replace_lost_cluster()).unlink()
+        self.assertEqual(self.earlier_names(), [])
+
+    def test_restart(self):
+        """A cluster spares none of its own archives."""
+        self.found()
+        (server,) = self.cluster.servers
+        server.kill()
+        server.start()
+        self.assertEqual(self.earlier_names(), [])
+
+    def test_upgrade(self):
+        """A cluster that an earlier release has founded spares nothing."""
+        self.patch(leader_duties, "origin", lambda *arguments, takes_snapshots: origin(*arguments))
+        self.replace_lost_cluster()
+        self.assertEqual(self.earlier_names(), [])
+
+    def test_withoutSchedule(self):
+        """A cluster without scheduled snapshots has no record."""
+        with MemoryCluster() as cluster:
+            self.assertNotIn(SPARED_KEY, cluster.leader().agent.context.store.tables.metadata.rows)
+
+    def test_manyClusters(self):
+        """Beyond the limit, the oldest and the newest of the spared archives stay."""
+        self.patch(spared_archives, "SPARED_MAX", 1)
+        first = self.replace_lost_cluster()
+        self.found()
+        last = self.names()[-1]
+        self.found()
+        self.assertEqual(self.earlier_names(), [first, last])
