@@ -368,6 +368,18 @@ class ThroughGatewaysTests(TwoClusters):
         self.assertEqual(self.peer(), [gateway.address for gateway in self.inbound])
         self.assertEqual(self.connections(), [1, 1])
 
+    def test_refusedToken(self) -> None:
+        """A used token changes nothing, although the gateways were told its addresses for the attempt."""
+        token = self.ask("server2", "POST", "peering/token", {"PeerName": "two"})
+        self.peer_through_gateways()
+        before = self.ask("dc2-server1", "GET", "peering/one")
+        token = json.loads(base64.b64decode(token["PeeringToken"])) | {"ManualServerAddresses": ["10.9.9.9:1"]}
+        request = {"PeerName": "one", "PeeringToken": base64.b64encode(json.dumps(token).encode()).decode()}
+        self.assertEqual(self.cluster["dc2-server1"].ask("POST", "/v1/peering/establish", request).status, 500)
+        after = self.ask("dc2-server1", "GET", "peering/one")
+        changed = {name for name in {*before, *after} if before.get(name) != after.get(name)}
+        self.assertEqual(changed - {"StreamStatus"}, {"ModifyIndex"})
+
     def test_through(self) -> None:
         """Servers that cannot call each other become peers, and find each new leader behind the gateways."""
         self.forbid_direct_calls()

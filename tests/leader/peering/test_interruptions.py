@@ -16,7 +16,8 @@ class InterruptionTests(SynchronousTestCase):
         self.cluster.advance(5)
         self.one, self.two = self.cluster.servers
         token = self.one.ask("POST", "/v1/peering/token", {"PeerName": "two"}).json()
-        self.two.ask("POST", "/v1/peering/establish", {"PeerName": "one", **token})
+        self.request = {"PeerName": "one", **token}
+        self.two.ask("POST", "/v1/peering/establish", self.request)
         web = {"Service": "web", "Port": 80, "Connect": {"Native": True}}
         for number in range(10):
             self.one.ask("PUT", "/v1/catalog/register", {"Node": f"n{number}", "Address": "10.9.0.1", "Service": web})
@@ -27,6 +28,17 @@ class InterruptionTests(SynchronousTestCase):
 
     def imported(self, kind="service"):
         return len(self.two.ask("GET", f"/v1/health/{kind}/web?peer=one").json())
+
+    def test_usedToken(self):
+        """A token that is refused, or cannot be tried while the peer is down, does not change the peering."""
+        self.cluster.until(self.imported, 10)
+        peerings = self.two.agent.context.store.peerings
+        before = peerings.by_name("one")
+        for interrupt in (lambda: None, self.one.kill):
+            interrupt()
+            self.cluster.advance(1)
+            self.assertEqual(self.two.ask("POST", "/v1/peering/establish", self.request).status, 500)
+            self.assertEqual(peerings.by_name("one"), before)
 
     def test_lastGateway(self):
         """The peer learns that the last mesh gateway has gone while there was no stream."""

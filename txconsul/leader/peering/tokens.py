@@ -31,6 +31,7 @@ from txconsul.records.command import Command
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import (
     ESTABLISHING,
+    UNDEFINED,
     EstablishSecret,
     ExchangeSecret,
     GenerateTokenSecret,
@@ -182,14 +183,40 @@ class PeeringTokens:
             manual_server_addresses=token.manual_server_addresses or (),
             remote=RemoteInfo(partition=remote.partition, datacenter=remote.datacenter, locality=remote.locality),
         )
-        await self._write(PeeringWriteRequest(peering=peering))
-        secret = await self._exchange_with_peer(peering, token.establishment_secret)
+        if present is not None and present.is_active:
+            secret = await self._exchange_again(present, peering, token.establishment_secret)
+        else:
+            await self._write(PeeringWriteRequest(peering=peering))
+            secret = await self._exchange_with_peer(peering, token.establishment_secret)
         secrets_request = SecretsWriteRequest(
             peer_id=peering.id, establish=EstablishSecret(active_stream_secret=secret)
         )
         await self._write(
             PeeringWriteRequest(peering=replace(peering, state=ESTABLISHING), secrets_request=secrets_request)
         )
+
+    async def _exchange_again(self, present: Peering, peering: Peering, secret: str) -> str:
+        """
+        Exchange the secret for an existing peering, which stays as it is if that fails. An old token has outdated roots
+        and addresses. So it is stored first only if mesh gateways must learn another way to the peer.
+        """
+        has_same_way = (present.peer_server_name, present.addresses) == (peering.peer_server_name, peering.addresses)
+        if has_same_way or not dial_addresses(self._store, peering).gateways:
+            return await self._exchange_with_peer(peering, secret)
+        way = replace(
+            present,
+            state=UNDEFINED,
+            peer_server_name=peering.peer_server_name,
+            peer_server_addresses=peering.peer_server_addresses,
+            manual_server_addresses=peering.manual_server_addresses,
+        )
+        await self._write(PeeringWriteRequest(peering=way))
+        try:
+            return await self._exchange_with_peer(peering, secret)
+        except TxconsulError:
+            if (stored := self._store.peerings.get(present.id)) is not None and stored.is_active:
+                await self._write(PeeringWriteRequest(peering=replace(present, state=UNDEFINED)))
+            raise
 
     async def _exchange_with_peer(self, peering: Peering, secret: str) -> str:
         """Exchange the token's secret with the first of the peer's servers that responds, by mesh gateways first."""
