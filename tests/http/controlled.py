@@ -29,12 +29,10 @@ class Controlled(Asking):
         self.granting = server.acl
         self.api = APIDispatcher(served.door, self.api.settings, ROUTES_WITH_ACL)
         self.beginning = ACLInitialization(
-            served.store,
-            served.consensus.propose,
+            served.context,
             initial=initial,
             new_id=served.leader.new_id,
             wall=lambda: pack_time(wall()),
-            clock=served.clock,
         )
         self.beginning.startService()
 

@@ -44,7 +44,7 @@ class RoleLeader(Served):
         self.context.primary = primary
         self.voter, self.wan = member("id-a", "dc1", primary), []
         self.agreement = PrimaryAgreement(
-            self.store, self.consensus, "dc1", primary, lambda: [self.voter], lambda: self.wan
+            self.store, self.consensus, "dc1", primary, lambda: [self.voter], lambda: self.wan, self.term
         )
 
     def with_metadata(self, key, value):

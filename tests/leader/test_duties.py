@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import fail
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -27,7 +26,7 @@ class SessionTTLTests(SynchronousTestCase):
     def setUp(self) -> None:
         """Create a leader, and a node for sessions."""
         self.served = Served()
-        self.ttl = SessionTTL(self.served.store, self.served.door.call, "dc1", self.served.clock)
+        self.ttl = SessionTTL(self.served.store, self.served.term, "dc1", self.served.clock)
         self.served.leader.timers = self.ttl
         self.ttl.startService()
         self.addCleanup(self.ttl.stopService)
@@ -126,7 +125,7 @@ class TombstoneTests(SynchronousTestCase):
     def setUp(self) -> None:
         """Create a leader with one deleted key."""
         self.served = Served()
-        self.tombstones = Tombstones(self.served.store, self.served.door, "dc1", self.served.clock)
+        self.tombstones = Tombstones(self.served.context)
         for op in ("set", "delete"):
             request = KVSRequest(datacenter="dc1", op=op, dir_ent=DirEntry(key=b"a"))
             self.successResultOf(self.served.call("KVS.Apply", request))
@@ -147,7 +146,7 @@ class TombstoneTests(SynchronousTestCase):
 
     def test_failure(self) -> None:
         """A removal that fails is repeated in each round, and is a failing job until then."""
-        refusing = self.patch(self.served.door, "call", lambda *_: fail(DiskFull()))
+        refusing = self.patch(self.served.consensus, "refused", DiskFull())
         self.served.clock.pump([STEP_SECONDS] * int(TTL_SECONDS / STEP_SECONDS + 1))
         self.assertTrue(self.tombstones.jobs[0].status(0).is_failing)
         refusing.restore()
@@ -169,7 +168,7 @@ class FeatureTests(SynchronousTestCase):
         served = Served()
         for _ in range(2):
             duty = FirstWrites(
-                served.door, lambda: features(served.store, "dc1", ()), Job("initialization", Clock().seconds)
+                served.context, lambda: features(served.store, "dc1", ()), Job("initialization", Clock().seconds)
             )
             duty.startService()
             duty.stopService()
@@ -190,7 +189,9 @@ class FirstEntriesTests(SynchronousTestCase):
         """Become the leader for a moment. @return: the kinds that exist then."""
         store = self.served.store
         duty = FirstWrites(
-            self.served.door, lambda: config_entries(store, "dc1", self.entries), Job("initialization", Clock().seconds)
+            self.served.context,
+            lambda: config_entries(store, "dc1", self.entries),
+            Job("initialization", Clock().seconds),
         )
         duty.startService()
         self.addCleanup(duty.stopService)

@@ -44,8 +44,8 @@ class ExpiryTests(SynchronousTestCase):
         """A leader that deletes keys a third of a second before their time."""
         make = KeyExpiry.__init__
 
-        def hasty(expiry: Any, store: Any, consensus: Any, releases: Any, wall: Callable[[], int], clock: Any) -> None:
-            make(expiry, store, consensus, releases, lambda: wall() + 300_000_000, clock)
+        def hasty(expiry: Any, store: Any, consensus: Any, releases: Any, wall: Callable[[], int], *rest: Any) -> None:
+            make(expiry, store, consensus, releases, lambda: wall() + 300_000_000, *rest)
 
         self.patch(KeyExpiry, "__init__", hasty)
         self.assertFound("nothing_expires_early")

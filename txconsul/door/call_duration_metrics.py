@@ -6,6 +6,8 @@ Source: Consul's "Agent telemetry reference", Server Workload.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
@@ -15,6 +17,9 @@ from txconsul.door.method_registry import Endpoint
 from txconsul.door.read_responses import T
 from txconsul.metrics.instruments import Sample
 from txconsul.records.query import ITSELF, Context
+
+if TYPE_CHECKING:
+    from txconsul.door.term import Term
 
 #: The name of the metric.
 CALL = "rpc.server.call"
@@ -29,10 +34,10 @@ class MeasuredDoor(Door):
         self._calls: dict[tuple[str, bool, bool, bool], Sample] = {}
         context.metrics.sample(CALL)
 
-    def call(self, method: str, request: object, context: Context) -> object:
+    def call(self, method: str, request: object, context: Context, term: Term | None = None) -> object:
         started = self._seconds()
         try:
-            response = super().call(method, request, context)
+            response = super().call(method, request, context, term)
         except Exception:
             self._record_call(Failure(), method, context, started)
             raise

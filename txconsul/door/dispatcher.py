@@ -41,11 +41,12 @@ from txconsul.errors import (
 from txconsul.interfaces import ICaller
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
-from txconsul.records.query import Context, FromAgent, ReadRequest, Relayed
+from txconsul.records.query import Context, FromAgent, QueryOptions, ReadRequest, Relayed
 from txconsul.state.db.watches import Key, Watches
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ReadIndexWaiter
+    from txconsul.door.term import Term
 
 # Enum members that each request needs: looking them up in their class is slow.
 _READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, NextHop.HERE
@@ -92,7 +93,7 @@ class Door:
             self._server = server
             self._watches = server.store.watches
             self.views = Views(server.store, server.slices, server.budget)
-            server.read_state = self._read_state
+            server.read_state, server.call_in_term = self._read_state, self.call
             self._writes = Writes(server, self._timers, self._forwarded_slices, self._route, self._hold)
             if (indexes := server.read_indexes) is not None:
                 self._follower_reads = FollowerReads(server, indexes, self._evaluate, self._route, self._forwarding)
@@ -102,17 +103,18 @@ class Door:
             if isinstance(endpoint, Read):
                 methods[name] = with_timer(endpoint, timer, self._seconds)
 
-    def call(self, method: str, request: object, context: Context) -> Any:
+    def call(self, method: str, request: object, context: Context, term: Term | None = None) -> Any:
         """
         Call a method; see L{ICaller}.
 
+        @param term: only for the write of a leader's duty.
         @return: for a read, a L{ReadResponse}; for others, their value; or a Deferred of it.
         """
         endpoint = self._methods.get(method)
         if endpoint is None:
             raise UnknownMethod(method)
         self.asked[method] += 1
-        return self._route(endpoint, request, context, None)
+        return self._route(endpoint, request, context, None if term is None else Retry(0.0, 0.0, term=term))
 
     def watch(
         self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
@@ -178,6 +180,8 @@ class Door:
 
     def _route(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> object:
         """Run a request here, or forward it to the server that must run it."""
+        if retry is not None and retry.term is not None:
+            retry.term.check()
         if endpoint.redirect is not None and self.context.status.is_server:
             redirected = endpoint.redirect(request, self._server)
             if redirected is not request:  # it must not be forwarded as it came
@@ -203,6 +207,8 @@ class Door:
                     return self._writes.write(endpoint, request, context, retry)
                 if rule is _READ:
                     return self._read(endpoint, request, context, retry)
+                if endpoint.needs_lease:
+                    return self._read(endpoint, replace(request, options=QueryOptions()), context, retry)
                 return self._run_timed(endpoint, request, self.context.authorize(context, endpoint.checks_token))
             except _NOT_YET:
                 return self._retry_when_ready(Failure(), endpoint, request, context, retry)

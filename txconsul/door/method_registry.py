@@ -340,6 +340,7 @@ class ServerMethod(Declaration[Declared]):
         not known.
     @ivar changes: whether it counts as a write for rate limits; None if that follows from the rule.
     @ivar reads_state: with L{Rule.READ}: it needs only the replicated state, so that a follower may serve it.
+    @ivar needs_lease: with L{Rule.WRITE}: as for a read, the leader first makes sure that no other has been elected.
     @ivar waits_for: C{(store, request) -> keys}: with these watch keys, such a read can be a blocking query. It must
         return a L{ReadResponse} at once.
     """
@@ -349,6 +350,7 @@ class ServerMethod(Declaration[Declared]):
     _: KW_ONLY
     changes: bool | None = None
     reads_state: bool = False
+    needs_lease: bool = False
     waits_for: Callable[[Store, Declared], Iterable[Key]] | None = None
 
     @overload

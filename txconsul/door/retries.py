@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 from random import Random
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from twisted.internet import defer
@@ -40,6 +40,9 @@ from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.query import Context, QueryOptions
 
+if TYPE_CHECKING:
+    from txconsul.door.term import Term
+
 #: The first pause as a share of C{hold_timeout}. With its jitter it is 1/32 on average, as in Consul.
 FIRST_PAUSE_SHARE = 1 / 48
 #: For how many seconds a read waits for the leader, if an old response is better than none.
@@ -63,13 +66,21 @@ class Retry:
     @ivar until: the deadline, in the clock's seconds.
     @ivar has_begun: a part of the write is applied, so overload does not refuse the rest.
     @ivar includes_wait: the deadline includes the wait of a blocking query.
+    @ivar term: that of a duty's write, which is never held, and ends with it.
     """
 
-    __slots__ = ("_backoff", "_failures", "has_begun", "includes_wait", "until")
+    __slots__ = ("_backoff", "_failures", "has_begun", "includes_wait", "term", "until")
 
     def __init__(
-        self, until: float, hold_timeout: float, *, has_begun: bool = False, includes_wait: bool = False
+        self,
+        until: float,
+        hold_timeout: float,
+        *,
+        has_begun: bool = False,
+        includes_wait: bool = False,
+        term: Term | None = None,
     ) -> None:
+        self.term = term
         self.includes_wait = includes_wait
         self.has_begun = has_begun
         self.until = until

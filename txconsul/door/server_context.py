@@ -19,6 +19,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.read_responses import ReadResponse, ReadResult, T, View
+from txconsul.door.term import Term
 from txconsul.driver import Waiter
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -400,6 +401,8 @@ class ServerContext(DoorContext):
 
     @ivar store: the state.
     @ivar read_state: runs a read of this state by its method's name, or takes its cached value. The door sets it.
+    @ivar term: what duties write with. The server replaces it when it begins to lead, and after a restore.
+    @ivar call_in_term: the door's C{call}, for L{Term.write}. The door sets it.
     @ivar node_name: C{server ID -> node name}; empty if it is not known.
     @ivar autopilot: the health of the group of servers.
     @ivar acl: what the ACL methods need.
@@ -457,6 +460,8 @@ class ServerContext(DoorContext):
     identity: Callable[[], ServerIdentity]
     after_primary: Mapping[str, Callable[[Any, Any, str], Deferred[Any]]] = field(default_factory=dict)
     read_state: Callable[[str, ReadRequest, Authorizer], ReadResult | Deferred[ReadResult]] = field(init=False)
+    term: Term = field(init=False)
+    call_in_term: Callable[..., object] = field(init=False)
     mesh_authority: InitVar[MeshAuthority | None] = None
     peering_tokens: InitVar[PeeringTokenIssuer | None] = None
 
@@ -466,6 +471,7 @@ class ServerContext(DoorContext):
             self.authority = mesh_authority
         if peering_tokens is not None:
             self.peering = peering_tokens
+        self.term = Term(self)
         self.selections = Selections(self.budget)
         self.overview = Overview(self.clock.seconds())
 

@@ -95,6 +95,8 @@ class _Write(msgspec.Struct, eq=False):
         if type(prepared) is NoCommit:
             return prepared.value
         server, endpoint = self.writes.server, self.endpoint
+        if self.retry is not None and self.retry.term is not None:
+            self.retry.term.check()  # the preparation may have taken several turns
         # A follower that runs Consul would crash. JSON's decoder has checked other requests.
         if isinstance(self.context, FromAgent):
             check_integers_and_times(prepared)
@@ -177,8 +179,9 @@ class _Write(msgspec.Struct, eq=False):
         return done
 
     def _route_rest(self, _: object) -> object:
-        seconds = self.writes.server.hold_timeout
-        retry = Retry(self.writes.seconds() + seconds, seconds, has_begun=True)
+        term = None if self.retry is None else self.retry.term
+        seconds = self.writes.server.hold_timeout if term is None else 0.0
+        retry = Retry(self.writes.seconds() + seconds, seconds, has_begun=True, term=term)
         return self.writes.route(self.endpoint, self.request, self.context, retry)
 
     def _on_failure(self, failure: Failure) -> object:

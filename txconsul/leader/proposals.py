@@ -1,4 +1,4 @@
-"""How the leader's duties write to the Raft log without the door."""
+"""How the leader commits what a client or a peer has asked for. Duties use L{txconsul.door.term.Term} instead."""
 
 from collections.abc import Callable
 

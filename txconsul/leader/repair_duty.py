@@ -9,14 +9,13 @@ from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
 from txconsul.door.server_context import ServerContext
+from txconsul.door.term import Term
 from txconsul.errors import InvalidRequest, Unavailable, error_text
 from txconsul.leader.repairs import DELETE_OLD_INTENTIONS, RepairCommand, Repairs, repairs, tokens_with_lost_rules
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.serf.server_members import UNCHECKED_ENTRIES
-from txconsul.state.commands import encode_command
-from txconsul.state.schema.tables import Tables
 from txconsul.steps import Steps
 
 #: The pauses after a repair that failed, or that waits for the primary datacenter.
@@ -54,7 +53,7 @@ class RepairDuty(StateWatcher):
         return None
 
     def _check(self) -> None:
-        self._repairing = Deferred.fromCoroutine(self._repair_all(self._store.tables))
+        self._repairing = Deferred.fromCoroutine(self._repair_all(self._server.term))
         self._repairing.addCallbacks(lambda _: self._job.succeeded(), self._on_failure)
 
     def _on_failure(self, reason: Failure) -> None:
@@ -66,7 +65,7 @@ class RepairDuty(StateWatcher):
             self._job.failed(error_text(reason).partition(":")[0])  # the rest may name services
             self._check_in(RETRY.pause(self._failures))
 
-    async def _repair_all(self, tables: Tables) -> None:
+    async def _repair_all(self, term: Term) -> None:
         """
         Propose all repairs that the state needs.
 
@@ -77,17 +76,17 @@ class RepairDuty(StateWatcher):
         may_skip = not any(name.endswith(here) for name in server.leader.servers_without(UNCHECKED_ENTRIES))
         commands = repairs(self._store, is_primary=is_copied is None, may_skip_validation=may_skip)
         problem, subject = "", ""
-        while repair := await server.slices.run(self._next_repair(commands, tables)):
+        while repair := await server.slices.run(self._next_repair(commands, term)):
             if repair.subject != subject:
                 subject = repair.subject
                 self._log.info("Repairing stored data: {subject}", subject=subject)
-            problem = await self._propose(repair, tables) or problem
+            problem = await self._propose(repair, term) or problem
         if not self._failures:
             await self._warn_of_lost_rules()
-        if is_copied is not None and Command.INTENTION in tables.preserved:
+        if is_copied is not None and Command.INTENTION in self._store.tables.preserved:
             if not await is_copied():
                 raise Unavailable(f"{DELETE_OLD_INTENTIONS.subject} wait for the entries of the primary datacenter")
-            problem = await self._propose(DELETE_OLD_INTENTIONS, tables) or problem
+            problem = await self._propose(DELETE_OLD_INTENTIONS, term) or problem
         if problem:
             raise InvalidRequest(problem)
 
@@ -100,30 +99,18 @@ class RepairDuty(StateWatcher):
                 accessors=",".join([token.accessor_id for token in tokens[:NAMES_MAX]]),
             )
 
-    def _next_repair(self, commands: Repairs, tables: Tables) -> Steps[RepairCommand | None]:
+    def _next_repair(self, commands: Repairs, term: Term) -> Steps[RepairCommand | None]:
         for repair in commands:
             if repair is not None:
                 return repair
             yield
-            self._require_same_state(tables)
+            term.check()
         return None
 
-    async def _propose(self, repair: RepairCommand, tables: Tables) -> str:
+    async def _propose(self, repair: RepairCommand, term: Term) -> str:
         """Commit a command. @return: why it had no effect; empty if it had."""
-        self._require_same_state(tables)
         try:
-            result = await self._server.consensus.propose(
-                encode_command(repair.command, repair.request), repair.request
-            )
+            result = await term.propose(repair.command, repair.request)
         except InvalidRequest as refusal:
             result = refusal
         return repair.problem(result)
-
-    def _require_same_state(self, tables: Tables) -> None:
-        """
-        Refuse to go on if another snapshot was restored meanwhile.
-
-        @raise Unavailable: a command would be applied to a restored state, whose intentions it could delete.
-        """
-        if self._server.consensus.is_restoring or tables is not self._store.tables:
-            raise Unavailable("the restore of a snapshot has interrupted the repairs")

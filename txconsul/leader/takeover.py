@@ -23,6 +23,7 @@ from twisted.python.failure import Failure
 
 from txconsul.connect.root_records import is_of_secondary
 from txconsul.door.server_context import RaftAccess
+from txconsul.door.term import CurrentTerm
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
 from txconsul.leader.cluster_identity import ClusterIdentity
@@ -33,7 +34,6 @@ from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetad
 from txconsul.records.raft.log import Server
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id
-from txconsul.state.commands import encode_command
 from txconsul.state.descent import PRIMARY_KEY, primary_identity_key, stored_descent
 from txconsul.state.origin import ASSIGNED, stored_origin
 from txconsul.state.store import Store
@@ -87,10 +87,18 @@ class PrimaryAgreement:
     """
 
     def __init__(
-        self, store: Store, consensus: RaftAccess, datacenter: str, primary: str, lan: Servers, wan: Servers
+        self,
+        store: Store,
+        consensus: RaftAccess,
+        datacenter: str,
+        primary: str,
+        lan: Servers,
+        wan: Servers,
+        term: CurrentTerm,
     ) -> None:
         self._store = store
         self._consensus = consensus
+        self._term = term
         self._lan = lan
         self.datacenter = datacenter
         self.primary = primary
@@ -126,7 +134,7 @@ class PrimaryAgreement:
     async def _write(self, key: str, value: str) -> None:
         entry = SystemMetadataEntry(key=key, value=value)
         request = SystemMetadataRequest(datacenter=self.datacenter, op="upsert", entry=entry)
-        await self._consensus.propose(encode_command(Command.SYSTEM_METADATA, request), request)
+        await self._term().propose(Command.SYSTEM_METADATA, request)
 
     def disagreement(self) -> str:
         """Which voters do not give this datacenter the role that this server gives it; empty if all do."""

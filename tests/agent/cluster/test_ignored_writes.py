@@ -60,10 +60,10 @@ class WriteTests(GRPCTestCase):
         """A write reaches the primary datacenter under that name. Consul's servers would otherwise send it back."""
         call, named = Door.call, []
 
-        def record(door, method, request, context):
+        def record(door, method, request, context, term=None):
             if method in ("ACL.PolicySet", "ConfigEntry.Apply") and door.context.status.datacenter == "dc1":
                 named.append(request.datacenter)
-            return call(door, method, request, context)
+            return call(door, method, request, context, term)
 
         self.patch(Door, "call", record)
         self.start(1, 1, ("dc1", "dc2"))

@@ -19,7 +19,7 @@ class CoordinateTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.asking = Asking()
         served = self.asking.served
-        served.leader.positions = positions = CoordinateUpdates(served.consensus.propose, served.clock)
+        served.leader.positions = positions = CoordinateUpdates(served.term, served.clock)
         positions.startService()
         for name in ("a", "b", "c"):
             self.put("/v1/catalog/register", {"Node": name, "Address": "10.0.0.1"})

@@ -28,7 +28,9 @@ class AutopilotTests(SynchronousTestCase):
         """Elect a leader with this configuration."""
         served = self.asking.served
         FirstWrites(
-            served.door, lambda: autopilot_settings(served.store, "dc1", config), Job("initialization", Clock().seconds)
+            served.context,
+            lambda: autopilot_settings(served.store, "dc1", config),
+            Job("initialization", Clock().seconds),
         ).startService()
 
     def put(self, body: Any, query: str = "") -> tuple[int, bytes]:

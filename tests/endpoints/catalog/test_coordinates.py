@@ -51,7 +51,7 @@ class Near:
 
     def __init__(self) -> None:
         self.served = Served()
-        positions = self.served.leader.positions = CoordinateUpdates(self.served.consensus.propose, self.served.clock)
+        positions = self.served.leader.positions = CoordinateUpdates(self.served.term, self.served.clock)
         positions.startService()
 
     def register(self, *names: str) -> None:

@@ -58,11 +58,9 @@ class ExpiryTests(SynchronousTestCase):
         served = it.served
         wall = served.leader.wall
         duty = ACLExpiry(
-            served.store,
-            served.consensus.propose,
+            served.context,
             with_global=True,
             wall=lambda: pack_time(wall()),
-            clock=served.clock,
         )
         duty.startService()
         for ttl, local in (("3m", False), ("1m", True)):

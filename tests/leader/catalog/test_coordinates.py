@@ -8,6 +8,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.endpoints.serving import Served
 from txconsul.errors import NoLeader
 from txconsul.leader.catalog.coordinates import BATCH_SIZE, BATCHES_MAX, PERIOD_SECONDS, CoordinateUpdates
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
@@ -21,7 +22,9 @@ class PositionsTests(SynchronousTestCase):
         self.clock = Clock()
         self.batches: list[CoordinateBatch] = []
         self.refused: Exception | None = None
-        self.positions = CoordinateUpdates(self.propose, self.clock)
+        served = Served()
+        self.patch(served.consensus, "propose", self.propose)
+        self.positions = CoordinateUpdates(served.term, self.clock)
         self.positions.startService()
 
     def propose(self, data: bytes, record: object) -> Deferred[Any]:

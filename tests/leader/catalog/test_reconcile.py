@@ -120,7 +120,7 @@ class ReconcileTests(SynchronousTestCase):
         )
         self.reconcile = Reconcile(
             self.served.store,
-            self.served.door,
+            self.served.term,
             self.raft,  # type: ignore[arg-type]
             self.tending,
             self.gossip,

@@ -29,6 +29,7 @@ class KeyExpiryTests(SynchronousTestCase):
             lambda: self.releases,
             lambda: self.served.leader.wall() + self.offset,
             self.clock,
+            self.served.term,
         )
         self.served.leader.expiry = self.expiry
         self.expiry.startService()

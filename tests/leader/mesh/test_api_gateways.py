@@ -28,10 +28,8 @@ class APIGatewayTests(SynchronousTestCase):
         self.served = Served()
         self.clock, self.consensus = self.served.clock, self.served.consensus
         self.duty = APIGateways(
-            self.served.store,
-            self.consensus.propose,
+            self.served.context,
             lambda: pack_time(int(self.clock.seconds() * 1_000_000_000)),
-            self.clock,
         )
         self.duty.startService()
 

@@ -33,7 +33,6 @@ class AuthorityTests(SynchronousTestCase):
     def setUp(self) -> None:
         """Create a leader whose CA is not initialized."""
         self.served = Served()
-        self.is_restoring = lambda: False
         self.authority = self.make()
 
     def make(self) -> CertificateAuthority:
@@ -51,7 +50,7 @@ class AuthorityTests(SynchronousTestCase):
             new_id=lambda: CLUSTER,
             now=lambda: NOW + clock.seconds(),
             clock=clock,
-            is_restoring=lambda: self.is_restoring(),
+            term=self.served.term,
         )
         self.addCleanup(lambda: made.running and made.stopService())
         return made
@@ -94,10 +93,10 @@ class AuthorityTests(SynchronousTestCase):
 
     def test_restoreBegins(self) -> None:
         """A change writes nothing more once a restore has begun, since its earlier writes may be undone."""
-        self.is_restoring = lambda: len(self.ops()) == 4
+        restoring = self.patch(type(self.served.consensus), "is_restoring", property(lambda _: len(self.ops()) == 4))
         self.authority.startService()
         self.assertNotIn("set-roots-config", self.ops())
-        self.is_restoring = lambda: False
+        restoring.restore()
         self.served.clock.advance(60)
         self.assertEqual(self.ops()[4], "set-roots-config")
 

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
-from txconsul.errors import NoPathToDatacenter
+from txconsul.errors import NoLeader
 from txconsul.leader.mesh.federation_state_sync import Federation
 from txconsul.leader.state_watcher import RETRY_SECONDS
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.mesh.federation import FederationStateOf
-from txconsul.records.query import ITSELF, Context
+from txconsul.records.query import Context
 from txconsul.state.commands import apply
 
 
@@ -78,16 +77,15 @@ class FederationTests(SynchronousTestCase):
 
     def test_again(self) -> None:
         """A failed update is retried."""
-        door = self.served.door
-        answers = [fail(NoPathToDatacenter())]
-        self.patch(self.served.context, "ask", lambda *asked: answers.pop() if answers else door.call(*asked))
+        self.served.consensus.refused = NoLeader()
         self.duty.startService()
         self.assertEqual(len(self.served.consensus.proposed), 0)
+        self.served.consensus.refused = None
         self.served.clock.advance(RETRY_SECONDS)
         self.assertEqual(self.published(), [])
 
     def test_token(self) -> None:
-        """Requests to the primary datacenter have the replication token; in the primary datacenter, none is needed."""
+        """Requests to the primary datacenter have the replication token."""
         server, shown = self.served.context, []
 
         def ask(method: str, request: object, context: Context) -> None:
@@ -95,9 +93,6 @@ class FederationTests(SynchronousTestCase):
 
         self.patch(server, "ask", ask)
         server.acl.replication_token = lambda: "secret"
-        for server.primary in ("", "dc0"):
-            self.duty.startService()
-            self.duty.stopService()
-            self.duty = Federation(server, "dc1")
-        self.assertIs(shown[0], ITSELF)
-        self.assertEqual(shown[1], Context(token="secret"))
+        server.primary = "dc0"
+        self.duty.startService()
+        self.assertEqual(shown, [Context(token="secret")])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail
@@ -49,9 +50,11 @@ class RootReplacementTests(TwoAuthoritiesTestCase):
     def elect(self, propose: Any = None, **arguments: Any) -> None:
         """Give the primary another leader."""
         self.first.stopService()
+        consensus = self.primary.consensus
+        consensus.propose = propose or partial(type(consensus).propose, consensus)
         arguments = self.arguments(self.primary, "dc1", len(self.primary.consensus.proposed)) | arguments
         self.first = self.primary.context.authority = CertificateAuthority(
-            self.primary.store, propose or self.primary.consensus.propose, **arguments
+            self.primary.store, consensus.propose, **arguments
         )
         self.first.startService()
         self.addCleanup(self.first.stopService)
@@ -59,9 +62,9 @@ class RootReplacementTests(TwoAuthoritiesTestCase):
     def interrupt(self, writes: int) -> None:
         """Let a leader begin a replacement, and fail after so many writes."""
         consensus = self.primary.consensus
-        last = len(consensus.proposed) + writes
+        propose, last = partial(type(consensus).propose, consensus), len(consensus.proposed) + writes
         self.ahead = dict.fromkeys(self.ahead, 9 * YEAR)
-        self.elect(lambda *entry: consensus.propose(*entry) if len(consensus.proposed) < last else fail(DiskFull()))
+        self.elect(lambda *entry: propose(*entry) if len(consensus.proposed) < last else fail(DiskFull()))
 
     def test_replaced(self) -> None:
         """Two years before its end, the root gets a successor with a new key. The configuration stays the same."""
@@ -152,7 +155,7 @@ class RootReplacementTests(TwoAuthoritiesTestCase):
 
         def propose(command: bytes, record: Any) -> Any:
             is_last = record.op == "set-roots" and record.roots[-1].active
-            return Deferred() if is_last else consensus.propose(command, record)
+            return Deferred() if is_last else type(consensus).propose(consensus, command, record)
 
         self.ahead["dc1"] = 9 * YEAR
         self.elect(propose)

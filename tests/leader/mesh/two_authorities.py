@@ -58,7 +58,7 @@ class TwoAuthoritiesTestCase(SynchronousTestCase):
             "new_id": lambda: CLUSTER,
             "now": lambda: NOW + served.clock.seconds() + self.ahead[datacenter],
             "clock": served.clock,
-            "is_restoring": lambda: False,
+            "term": served.term,
         }
 
     def make(self, seed: int = 2) -> SecondaryAuthority:

@@ -16,6 +16,7 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.door_context import Ask
+from txconsul.door.term import CurrentTerm
 from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.ca import CertificateAuthority
 from txconsul.leader.mesh.primary_ca import PrimaryAuthority
@@ -60,7 +61,7 @@ def make_mesh(
     metrics: Metrics,
     dial_peer: Dial,
     agreement: PrimaryAgreement,
-    is_restoring: Callable[[], bool],
+    term: CurrentTerm,
     source: Callable[[], ReplicationSource],
 ) -> Mesh:
     """
@@ -93,12 +94,12 @@ def make_mesh(
             new_id=environment.new_id,
             now=environment.now_utc,
             clock=clock,
-            is_restoring=is_restoring,
+            term=term,
         )
     if settings.peering:
         service = settings.registration.service
         remote = RemoteInfo(datacenter=settings.datacenter, locality=settings.registration.locality)
-        peers = Peers(store, propose, clock, metrics, remote, lambda: pack_time(environment.wall_ns()), dial_peer)
+        peers = Peers(store, propose, term, clock, metrics, remote, lambda: pack_time(environment.wall_ns()), dial_peer)
         tokens = PeeringTokens(
             store,
             ask,

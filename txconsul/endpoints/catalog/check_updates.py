@@ -23,7 +23,7 @@ from txconsul.state.schema.names import SESSION_CHECK
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
-    from txconsul.state.schema.tables import Pair, Tables
+    from txconsul.state.schema.tables import Pair
 
 #: How often checks of the type session wait for pending writes, and how long each time.
 PAUSES_MAX = 20
@@ -49,27 +49,26 @@ def _update_instances(server: ServerContext, instances: list[Pair]) -> Deferred[
         for key in tables.checks_by_instance.unsorted_keys((node.lower(), id.lower()))
         if needs_update(tables, tables.checks.rows[key])
     ]
-    return Deferred.fromCoroutine(_update(server, tables, keys)) if keys else None
+    return Deferred.fromCoroutine(_update(server, keys)) if keys else None
 
 
-async def _update(server: ServerContext, tables: Tables, keys: list[Pair]) -> None:
+async def _update(server: ServerContext, keys: list[Pair]) -> None:
     """
     Propose a command for each check. If its comparison fails, another write has updated or deleted the check. After a
     restore or the loss of leadership, the leader's repairs do the rest.
     """
+    term, tables = server.term, server.store.tables
     for attempt in range(1 + PAUSES_MAX):
         if attempt:
             await deferLater(server.clock, PAUSE_SECONDS)
         postponed = []
         for start in range(0, len(keys), BATCH_COMMANDS):
-            if server.consensus.is_restoring or tables is not server.store.tables:
-                return
             stored = {key: tables.checks.rows.get(key) for key in keys[start : start + BATCH_COMMANDS]}
             checks = {key: check for key, check in stored.items() if check and needs_update(tables, check)}
             unsafe = _changing_session_checks(server, checks)
             postponed += unsafe
             requests = [update_request([check]) for key, check in checks.items() if key not in unsafe]
-            proposals = [server.propose(Command.TXN, request) for request in requests]
+            proposals = [term.propose(Command.TXN, request) for request in requests]
             outcomes = await DeferredList(proposals, consumeErrors=True)
             if not all(is_applied for is_applied, _ in outcomes):
                 return

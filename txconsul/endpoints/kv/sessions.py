@@ -16,7 +16,7 @@ from txconsul.door.method_registry import NoCommit, Rows, Rule, read, server, wr
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, NotYetWritten
 from txconsul.language.duration import HOUR, SECOND, BadDuration, format_duration, parse_duration
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.command import Command
@@ -129,7 +129,14 @@ def _validate_ttl(duration: str, shortest: int) -> None:
         )
 
 
-@server("Session.Renew", SessionSpecificRequest, Rule.WRITE, timer="session.renew", reply=Rows("Sessions", Session))
+@server(
+    "Session.Renew",
+    SessionSpecificRequest,
+    Rule.WRITE,
+    needs_lease=True,
+    timer="session.renew",
+    reply=Rows("Sessions", Session),
+)
 def renew(
     server: ServerContext, request: SessionSpecificRequest, authorizer: Authorizer
 ) -> ReadResponse[list[Session]]:
@@ -138,5 +145,7 @@ def renew(
     if session is None:
         return server.read_response(index, [])
     authorizer.require("write", "session", session.node)
+    if server.leader.timers.is_expiring(session.id):
+        raise NotYetWritten("the session has expired, and is being destroyed")
     server.leader.timers.renew(session)
     return server.read_response(index, [session])

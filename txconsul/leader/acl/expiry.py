@@ -9,20 +9,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import islice
 
-from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
+from txconsul.door.server_context import ServerContext
+from txconsul.door.term import INTERRUPTIONS
 from txconsul.errors import error_text
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
-from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
 from txconsul.records.command import Command
-from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import table
-from txconsul.state.store import Store
 
 #: Tokens deleted by one command.
 BATCH = 4096
@@ -39,18 +37,16 @@ class ACLExpiry(StateWatcher):
 
     name = "acl-expiry"
 
-    def __init__(
-        self, store: Store, propose: Propose, *, with_global: bool, wall: Callable[[], bytes], clock: IReactorTime
-    ) -> None:
+    def __init__(self, server: ServerContext, *, with_global: bool, wall: Callable[[], bytes]) -> None:
         """
         @param with_global: whether to delete global tokens too, which is the primary datacenter's duty.
         @param wall: the time of day, as Go's 15 bytes.
         """
-        super().__init__(store, clock)
-        self._propose = propose
+        super().__init__(server.store, server.clock)
+        self._server = server
         self._localities = (True, False) if with_global else (True,)
         self._wall = wall
-        self._job = Job("token_expiry", clock.seconds)
+        self._job = Job("token_expiry", server.clock.seconds)
         self.jobs = [self._job]
 
     def _check(self) -> None:
@@ -72,8 +68,9 @@ class ACLExpiry(StateWatcher):
     def _delete(self, accessors: tuple[str, ...]) -> None:
         self._log.info("Deleting expired tokens: {number}", number=len(accessors))
         request = ACLTokenBatchDeleteRequest(token_ids=accessors)
-        done = self._job.track(self._propose(encode_command(Command.ACL_TOKEN_DELETE, request), request))
+        done = self._job.track(self._server.term.propose(Command.ACL_TOKEN_DELETE, request))
         done.addErrback(self._log_failure).addCallback(lambda _: self._check_in(PAUSE_SECONDS))
 
     def _log_failure(self, reason: Failure) -> None:
-        self._log.error("Cannot delete expired tokens: {error}", error=error_text(reason))
+        if not reason.check(*INTERRUPTIONS):
+            self._log.error("Cannot delete expired tokens: {error}", error=error_text(reason))

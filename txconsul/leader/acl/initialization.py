@@ -11,13 +11,12 @@ from collections.abc import Callable
 from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest, error_text
-from txconsul.leader.proposals import Propose
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import (
@@ -27,11 +26,8 @@ from txconsul.records.acl.objects import (
     ACLTokenBatchSetRequest,
     ACLTokenBootstrapRequest,
 )
-from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.state.acl.hashes import policy_hash, token_hash
-from txconsul.state.commands import encode_command
-from txconsul.state.store import Store
 
 #: Seconds before a failed write is repeated.
 RETRY_SECONDS = 5.0
@@ -46,27 +42,19 @@ class ACLInitialization(Service):
     _log = Logger("txconsul.leader")
 
     def __init__(
-        self,
-        store: Store,
-        propose: Propose,
-        *,
-        initial: str,
-        new_id: Callable[[], str],
-        wall: Callable[[], bytes],
-        clock: IReactorTime,
+        self, server: ServerContext, *, initial: str, new_id: Callable[[], str], wall: Callable[[], bytes]
     ) -> None:
         """
         @param initial: the secret of the initial management token; empty for none.
         @param wall: the time of day, as Go's 15 bytes.
         """
-        self._store = store
-        self._propose = propose
+        self._server = server
+        self._store = server.store
         self._initial = initial
         self._new_id = new_id
         self._wall = wall
-        self._clock = clock
-        self._alarm = Alarm(clock, self._initialize)
-        self._job = Job("initialization", clock.seconds, "ACLs")
+        self._alarm = Alarm(server.clock, self._initialize)
+        self._job = Job("initialization", server.clock.seconds, "ACLs")
         self.jobs = [self._job]
 
     def startService(self) -> None:
@@ -85,10 +73,7 @@ class ACLInitialization(Service):
     def _retry_later(self, reason: Failure) -> None:
         if self.running:
             self._log.error("Cannot initialize the ACL system yet: {error}", error=error_text(reason))
-            self._alarm.set(self._clock.seconds() + RETRY_SECONDS)
-
-    async def _apply(self, command: Command, request: Record) -> None:
-        await self._propose(encode_command(command, request), request)
+            self._alarm.start(RETRY_SECONDS)
 
     async def write_missing(self) -> None:
         """Create the objects that are missing."""
@@ -99,11 +84,13 @@ class ACLInitialization(Service):
                 if present is not None:
                     policy = replace(policy, name=present.name, description=present.description)
                 policy = replace(policy, hash=policy_hash(policy))
-                await self._apply(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=(policy,)))
+                await self._server.term.propose(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=(policy,)))
         if self._initial and self._store.acl_tokens.with_secret(self._initial)[1] is None:
             await self._write_initial()
         if self._store.acl_tokens.with_secret(ANONYMOUS_SECRET)[1] is None:
-            await self._apply(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(self._anonymous_token(),)))
+            await self._server.term.propose(
+                Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(self._anonymous_token(),))
+            )
 
     async def close_bootstrap(self) -> None:
         """
@@ -114,7 +101,7 @@ class ACLInitialization(Service):
         tokens = self._store.acl_tokens
         if not tokens.bootstrap_index:
             token = tokens.with_secret(ANONYMOUS_SECRET)[1] or self._anonymous_token()
-            await self._apply(Command.ACL_BOOTSTRAP, ACLTokenBootstrapRequest(token=token))
+            await self._server.term.propose(Command.ACL_BOOTSTRAP, ACLTokenBootstrapRequest(token=token))
 
     def _anonymous_token(self) -> ACLToken:
         token = ACLToken(accessor_id=ANONYMOUS, secret_id=ANONYMOUS_SECRET, description="Anonymous Token")
@@ -135,9 +122,9 @@ class ACLInitialization(Service):
         )
         if not self._store.acl_tokens.bootstrap_index:
             try:
-                await self._apply(Command.ACL_BOOTSTRAP, ACLTokenBootstrapRequest(token=token))
+                await self._server.term.propose(Command.ACL_BOOTSTRAP, ACLTokenBootstrapRequest(token=token))
             except InvalidRequest as error:
                 self._log.warn("The ACL system was bootstrapped already: {error}", error=error)
             else:
                 return
-        await self._apply(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
+        await self._server.term.propose(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))

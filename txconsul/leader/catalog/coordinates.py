@@ -14,12 +14,11 @@ from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from txconsul.door.term import CurrentTerm
 from txconsul.driver import Alarm
-from txconsul.leader.proposals import Propose
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
 from txconsul.records.command import Command
-from txconsul.state.commands import encode_command
 
 #: How long updates are collected before they are written.
 PERIOD_SECONDS = 5.0
@@ -34,11 +33,11 @@ class CoordinateUpdates(Service):
     name = "coordinates"
     _log = Logger("txconsul.leader")
 
-    def __init__(self, propose: Propose, clock: IReactorTime, period: float = PERIOD_SECONDS) -> None:
+    def __init__(self, term: CurrentTerm, clock: IReactorTime, period: float = PERIOD_SECONDS) -> None:
         """
         @param period: seconds.
         """
-        self._propose = propose
+        self._term = term
         self._clock = clock
         self._period = period
         self._pending: dict[tuple[str, str], Coordinate] = {}
@@ -74,6 +73,5 @@ class CoordinateUpdates(Service):
             self._dropped = 0
         for start in range(0, len(updates), BATCH_SIZE):
             batch = CoordinateBatch(updates=updates[start : start + BATCH_SIZE])
-            data = encode_command(Command.COORDINATE_BATCH_UPDATE, batch, ignorable=True)
-            done = self._job.track(self._propose(data, batch))
+            done = self._job.track(self._term().propose(Command.COORDINATE_BATCH_UPDATE, batch, ignorable=True))
             done.addErrback(lambda reason: self._log.warn("Batch update failed: error={error}", error=reason.value))

@@ -21,10 +21,9 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
-from txconsul.door.method_registry import call_method
+from txconsul.door.term import INTERRUPTIONS, CurrentTerm
 from txconsul.endpoints.catalog import registration
 from txconsul.errors import error_text
-from txconsul.interfaces import ICaller
 from txconsul.leader.autopilot import ServerPool
 from txconsul.leader.catalog import member_registration
 from txconsul.leader.catalog.member_index import MemberIndex, node_id_of
@@ -37,7 +36,6 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import ChangeKind, ServerChange, TooManyRemovals, addition, moves
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import SERVERS_SERVICE
-from txconsul.records.query import ITSELF
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
@@ -63,7 +61,7 @@ class Reconcile(Service):
     def __init__(
         self,
         store: Store,
-        door: ICaller,
+        term: CurrentTerm,
         consensus: Consensus,
         membership: RaftMembership,
         group: ServerPool,
@@ -84,7 +82,7 @@ class Reconcile(Service):
             node, and its agent adds the rest with its own token.
         """
         self._store = store
-        self._door = door
+        self._term = term
         self._consensus = consensus
         self._membership = membership
         self._group = group
@@ -221,7 +219,7 @@ class Reconcile(Service):
 
     def _member_failed(self, reason: Failure, name: str) -> None:
         self._error = f"node {name}: {reason.getErrorMessage()}"
-        if self.running:
+        if self.running and not reason.check(*INTERRUPTIONS):
             self._log.warn("Cannot reconcile member node={node}: {error}", node=name, error=error_text(reason))
 
     # ---- one member ----
@@ -379,11 +377,12 @@ class Reconcile(Service):
         return Deferred.fromCoroutine(self._write_in_order(requests, reason)) if requests else None
 
     async def _write_in_order(self, requests: list[Write], reason: str) -> None:
+        term = self._term()
         for request in requests:
             if isinstance(request, DeregisterRequest):
                 self._log.info("Deregistering node={node}, {reason}", node=request.node, reason=reason)
-                await call_method(self._door.call, registration.deregister, request, ITSELF)
+                await term.write(registration.deregister, request)
                 continue
             if request.node != self._own.node and request.check is not None:
                 self._log.info("Member changed node={node} status={how}", node=request.node, how=request.check.status)
-            await call_method(self._door.call, registration.register, request, ITSELF)
+            await term.write(registration.register, request)

@@ -14,6 +14,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
+from txconsul.door.term import CurrentTerm
 from txconsul.errors import Unavailable, error_text
 from txconsul.language.duration import MILLISECOND
 from txconsul.leader.state_watcher import StateWatcher
@@ -21,7 +22,6 @@ from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.txn import TxnRequest
-from txconsul.state.commands import encode_command
 from txconsul.state.schema.expiring_keys import NEXT_EXPIRY
 from txconsul.state.store import Store
 
@@ -49,6 +49,7 @@ class KeyExpiry(StateWatcher):
         releases: Callable[[], Mapping[str, tuple[int, int, int]]],
         wall_ns: Callable[[], int],
         clock: IReactorTime,
+        term: CurrentTerm,
     ) -> None:
         """
         @param releases: see L{txconsul.leader.autopilot.ServerPool}.
@@ -56,6 +57,7 @@ class KeyExpiry(StateWatcher):
         """
         super().__init__(store, clock)
         self._consensus = consensus
+        self._term = term
         self._releases = releases
         self._wall_ns = wall_ns
         self._deleting = False
@@ -112,7 +114,7 @@ class KeyExpiry(StateWatcher):
 
     def _delete(self, now: int) -> None:
         proposed = self._consensus.unapplied()
-        if proposed is None or self._consensus.is_restoring:  # the snapshot may have another expiry at the same index
+        if proposed is None:
             self._check_in(RETRY_SECONDS)
             return
         writes = _writes(proposed)
@@ -124,7 +126,7 @@ class KeyExpiry(StateWatcher):
             if not any(_may_renew(entry, *write) for write in writes.get(key, ())):
                 expired = DirEntry(key=key, modify_index=entry.modify_index, expires_at=entry.expires_at)
                 request = KVSRequest(op="delete-cas", dir_ent=expired)
-                deletions.append(self._consensus.propose(encode_command(Command.KVS, request), request))
+                deletions.append(self._term().propose(Command.KVS, request))
                 if len(deletions) == BATCH:
                     break
         if not deletions:

@@ -17,21 +17,22 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
-from txconsul.door.door_context import Ask
-from txconsul.door.method_registry import call_method
+from txconsul.door.term import INTERRUPTIONS, CurrentTerm
 from txconsul.driver import Alarm
 from txconsul.endpoints.kv import sessions
+from txconsul.errors import LeadershipLost, NoSpaceAtOthers
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest
-from txconsul.records.query import ITSELF
 from txconsul.state.store import Store
 
 #: How many TTLs a session lives without being renewed.
 TTL_MULTIPLIER = 2
 #: Seconds before an expired session that could not be destroyed is tried again.
 RETRY = Backoff(10.0, 80.0)
+#: The same, during a transfer of the leadership or a restore.
+INTERRUPTED_SECONDS = 1.0
 
 
 class SessionTTL(Service):
@@ -46,17 +47,18 @@ class SessionTTL(Service):
     _log = Logger("txconsul.leader")
 
     def __init__(
-        self, store: Store, call_door: Ask, datacenter: str, clock: IReactorTime, metrics: Metrics | None = None
+        self, store: Store, term: CurrentTerm, datacenter: str, clock: IReactorTime, metrics: Metrics | None = None
     ) -> None:
         self._took = (metrics or Metrics()).sample("session_ttl.invalidate")
         self._store = store
-        self._call_door = call_door
+        self._term = term
         self._datacenter = datacenter
         self._clock = clock
         self._deadlines: dict[str, float] = {}
         self._heap: list[tuple[float, str]] = []
         #: For sessions that could not be destroyed, the pause after the next failure.
         self._failures: dict[str, int] = {}
+        self._expiring: set[str] = set()
         self._alarm = Alarm(clock, self._expire_due)
         self._job = Job("session_expiry", clock.seconds)
         self.jobs = [self._job]
@@ -78,6 +80,7 @@ class SessionTTL(Service):
         self._deadlines.clear()
         self._heap.clear()
         self._failures.clear()
+        self._expiring.clear()
         self._alarm.cancel()
         super().stopService()
 
@@ -88,6 +91,10 @@ class SessionTTL(Service):
             self._end_attempts(session.id)
             self._set_deadline(session.id, self._clock.seconds() + ttl * TTL_MULTIPLIER)
 
+    def is_expiring(self, session_id: str) -> bool:
+        """Return whether the end of a session is proposed, and may still be committed."""
+        return session_id in self._expiring
+
     def forget(self, session_id: str) -> None:
         """The session was destroyed."""
         self._deadlines.pop(session_id, None)
@@ -95,6 +102,7 @@ class SessionTTL(Service):
 
     def _end_attempts(self, session_id: str) -> None:
         """A session need not be destroyed any more."""
+        self._expiring.discard(session_id)
         if self._failures.pop(session_id, None) is not None and not self._failures:
             self._job.idle()
 
@@ -127,14 +135,22 @@ class SessionTTL(Service):
             self._took.add((self._clock.seconds() - started) * 1000)
             self._log.debug("Session TTL expired: session={id}", id=session_id)
 
-        done = self._job.track(call_method(self._call_door, sessions.apply, request, ITSELF))
-        done.addCallbacks(record_expiry, self._retry, errbackArgs=(session_id,))
+        was_proposed = session_id in self._expiring
+        self._expiring.add(session_id)
+        done = self._job.track(self._term().write(sessions.apply, request))
+        done.addCallbacks(record_expiry, self._retry, errbackArgs=(session_id, was_proposed))
 
-    def _retry(self, reason: Failure, session_id: str) -> None:
-        self._log.error("Cannot destroy expired session: session={id} error={why}", id=session_id, why=reason.value)
-        if self.running:
-            self._failures[session_id] = failures = self._failures.get(session_id, 0) + 1
-            self._set_deadline(session_id, self._clock.seconds() + RETRY.pause(failures))
+    def _retry(self, reason: Failure, session_id: str, was_proposed: bool) -> None:
+        if not self.running:
+            return
+        if not (was_proposed or reason.check(NoSpaceAtOthers, LeadershipLost)):  # then it is in no log
+            self._expiring.discard(session_id)
+        self._failures[session_id] = failures = self._failures.get(session_id, 0) + 1
+        pause = INTERRUPTED_SECONDS
+        if not reason.check(*INTERRUPTIONS):
+            self._log.error("Cannot destroy expired session: session={id} error={why}", id=session_id, why=reason.value)
+            pause = RETRY.pause(failures)
+        self._set_deadline(session_id, self._clock.seconds() + pause)
 
 
 def _ttl_seconds(ttl: str) -> float:

@@ -10,18 +10,14 @@ from collections import deque
 from math import inf
 
 from twisted.application.service import Service
-from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.door.method_registry import call_method
+from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.kv import keys
-from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.records.kv.keys import TombstoneRequest
-from txconsul.records.query import ITSELF
-from txconsul.state.store import Store
 
 #: How long a tombstone is kept, in seconds: longer than the longest blocking query.
 TTL_SECONDS = 15 * 60.0
@@ -35,16 +31,13 @@ class Tombstones(Service):
     name = "tombstones"
     _log = Logger("txconsul.leader")
 
-    def __init__(self, store: Store, door: ICaller, datacenter: str, clock: IReactorTime) -> None:
-        self._store = store
-        self._door = door
-        self._datacenter = datacenter
-        self._clock = clock
+    def __init__(self, server: ServerContext) -> None:
+        self._server = server
         self._indexes: deque[tuple[float, int]] = deque()
         self._last_index = 0
         self._loop = LoopingCall(self._reap_due)
-        self._loop.clock = clock
-        self._job = Job("tombstones", clock.seconds)
+        self._loop.clock = server.clock
+        self._job = Job("tombstones", server.clock.seconds)
         self.jobs = [self._job]
 
     def startService(self) -> None:
@@ -60,8 +53,8 @@ class Tombstones(Service):
         super().stopService()
 
     def _reap_due(self) -> None:
-        now = self._clock.seconds()
-        index = self._store.tables.index("tombstones")
+        now = self._server.clock.seconds()
+        index = self._server.store.tables.index("tombstones")
         if index > self._last_index:
             self._last_index = index
             self._indexes.append((now, index))
@@ -72,8 +65,8 @@ class Tombstones(Service):
             self._reap(reap)
 
     def _reap(self, index: int) -> None:
-        request = TombstoneRequest(datacenter=self._datacenter, op="reap", reap_index=index)
-        self._job.track(call_method(self._door.call, keys.reap, request, ITSELF)).addErrback(self._retry, index)
+        request = TombstoneRequest(datacenter=self._server.status.datacenter, op="reap", reap_index=index)
+        self._job.track(self._server.term.write(keys.reap, request)).addErrback(self._retry, index)
 
     def _retry(self, reason: Failure, index: int) -> None:
         """Reap again in the next round."""

@@ -9,17 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from twisted.internet.defer import gatherResults
-from twisted.internet.interfaces import IReactorTime
 
 from txconsul.connect.api_gateways import binding_changes
 from txconsul.connect.discovery_chain import Chain
-from txconsul.leader.proposals import Propose
+from txconsul.door.server_context import ServerContext
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
-from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import table
-from txconsul.state.store import Store
 
 
 class APIGateways(StateWatcher):
@@ -27,14 +24,14 @@ class APIGateways(StateWatcher):
 
     name = "api-gateways"
 
-    def __init__(self, store: Store, propose: Propose, wall: Callable[[], bytes], clock: IReactorTime) -> None:
+    def __init__(self, server: ServerContext, wall: Callable[[], bytes]) -> None:
         """
         @param wall: the time of day, as Go's 15 bytes.
         """
-        super().__init__(store, clock)
-        self._propose = propose
+        super().__init__(server.store, server.clock)
+        self._server = server
         self._wall = wall
-        self._job = Job("api_gateways", clock.seconds)
+        self._job = Job("api_gateways", server.clock.seconds)
         self.jobs = [self._job]
 
     def _check(self) -> None:
@@ -49,7 +46,7 @@ class APIGateways(StateWatcher):
             self._job.succeeded()
             self._watch_keys(table("config-entries"))
             return
-        done = [self._propose(encode_command(Command.CONFIG_ENTRY, change), change) for change in changes]
+        done = [self._server.term.propose(Command.CONFIG_ENTRY, change) for change in changes]
         self._job.track(gatherResults(done, consumeErrors=True)).addCallbacks(
             lambda _: self._check_in(0), self._try_again, errbackArgs=("Cannot update the API gateways",)
         )

@@ -28,6 +28,7 @@ from txconsul.connect.certificate_parsing import read_certificate, root_record
 from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
+from txconsul.door.term import CurrentTerm
 from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, error_text
 from txconsul.interfaces import ICAProvider
@@ -48,7 +49,6 @@ from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.weak_decode import folded
-from txconsul.state.commands import encode_command
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
 
@@ -84,7 +84,7 @@ class CertificateAuthority(Service):
         new_id: Callable[[], str],
         now: Callable[[], float],
         clock: IReactorTime,
-        is_restoring: Callable[[], bool],
+        term: CurrentTerm,
     ) -> None:
         """
         @param domain: of DNS.
@@ -93,18 +93,16 @@ class CertificateAuthority(Service):
         @param entropy: returns this many unpredictable bytes.
         @param new_id: returns a random UUID as a string.
         @param now: the time of day, in seconds since 1970.
-        @param is_restoring: whether a proposal would be applied to a snapshot that is being restored.
         """
         self._first = first
         self._new_id = new_id
         self._now = now
         self._clock = clock
-        self._propose = propose
-        self._is_restoring = is_restoring
+        self._term = term
         self._waits = ObservedWaits(store, "mesh-roots", clock.seconds, now)
         self._job = Job("ca_maintenance", clock.seconds)
         provider_job = Job("ca_provider", clock.seconds)
-        changes = CAChanges(store, propose, is_restoring)
+        changes = CAChanges(propose, term)
         providers = CAProviders(
             plugins,
             datacenter=datacenter,
@@ -163,10 +161,9 @@ class CertificateAuthority(Service):
 
     def _observe_time(self) -> None:
         """Count the time of the replaced roots, and check the CA after a jump of the time of day."""
-        if not self._is_restoring():
-            for request in self._waits.writes(root_records.replacements(self._state.roots())):
-                writing = self._propose(encode_command(Command.SYSTEM_METADATA, request), request)
-                writing.addErrback(lambda reason: reason.trap(TxconsulError))  # the next call repeats it
+        for request in self._waits.writes(root_records.replacements(self._state.roots())):
+            writing = self._term().propose(Command.SYSTEM_METADATA, request)
+            writing.addErrback(lambda reason: reason.trap(TxconsulError))  # the next call repeats it
         if abs(self._now() - self._clock.seconds() - self._offset) > CLOCK_CHECK_SECONDS:
             self._check_within(0)
 

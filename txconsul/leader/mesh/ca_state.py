@@ -7,13 +7,14 @@ from functools import partial
 from typing import TypeVar
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, DeferredLock, fail
+from twisted.internet.defer import Deferred, DeferredLock
 
 from txconsul.connect.ca_settings import exceeds_limits
 from txconsul.connect.root_records import intermediate_of, is_of_secondary
 from txconsul.connect.spiffe import trust_domain
+from txconsul.door.term import CurrentTerm, Term
 from txconsul.endpoints.mesh.ca import NotInitialized
-from txconsul.errors import InvalidRequest, Unavailable
+from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider
 from txconsul.leader.proposals import Propose
 from txconsul.providers.ca_providers import CAProviders
@@ -22,7 +23,6 @@ from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
 from txconsul.state.commands import encode_command
 from txconsul.state.schema.names import ROOTS
-from txconsul.state.schema.tables import Tables
 from txconsul.state.store import Store
 
 T = TypeVar("T")
@@ -32,17 +32,14 @@ class CAChanges:
     """
     Runs the changes of the CA, one at a time.
 
-    A change has several writes. Once a restore has begun, its remaining ones are refused: they could activate a root
-    whose private key is gone, or delete the restored key.
+    All writes of a change belong to one term. After a restore, they could activate a root whose private key is gone.
     """
 
-    def __init__(self, store: Store, propose: Propose, is_restoring: Callable[[], bool]) -> None:
-        self._is_restoring = is_restoring
-        self._store = store
+    def __init__(self, propose: Propose, term: CurrentTerm) -> None:
         self._propose = propose
+        self._term = term
         self._lock = DeferredLock()
-        #: The tables with which the running change has begun; a restore replaces them.
-        self._tables: Tables | None = None
+        self._began_in: Term | None = None
 
     @property
     def locked(self) -> bool:
@@ -53,11 +50,11 @@ class CAChanges:
         """Run a change after those that have begun."""
 
         async def begin() -> T:
-            self._tables = self._store.tables
+            self._began_in = self._term()
             try:
                 return await change(*arguments)
             finally:
-                self._tables = None
+                self._began_in = None
 
         return self._lock.run(begin)
 
@@ -67,9 +64,8 @@ class CAChanges:
 
     def write(self, request: CARequest) -> Deferred[object]:
         """Write to the log. Leaf certificates get their serial numbers beside a change."""
-        is_outdated = self._tables is not None and (self._is_restoring() or self._tables is not self._store.tables)
-        if is_outdated and request.op != "increment-provider-serial":
-            return fail(Unavailable("the restore of a snapshot has interrupted the change of the CA"))
+        if self._began_in is not None and request.op != "increment-provider-serial":
+            return self._began_in.propose(Command.CONNECT_CA, request)
         return self._propose(encode_command(Command.CONNECT_CA, request), request)
 
 

@@ -12,7 +12,7 @@ from txconsul.endpoints.mesh import federation
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
-from txconsul.records.query import ITSELF, Context
+from txconsul.records.query import Context
 from txconsul.state.db.watches import instances_of_kind, table
 
 _KIND = "mesh-gateway"
@@ -61,11 +61,15 @@ class Federation(StateWatcher):
             self._watch_keys(instances_of_kind(_KIND), table("federation-states"))
             return
         request = FederationStateRequest(datacenter=self._datacenter, op="upsert", state=state)
-        # the primary datacenter accepts this server only with a token
-        context = Context(token=self._server.acl.replication_token()) if self._server.primary else ITSELF
-        done = self._job.track(call_method(self._server.ask, federation.apply, request, context))
+        server = self._server
+        if server.primary:  # that datacenter accepts this server only with a token
+            done = call_method(server.ask, federation.apply, request, Context(token=server.acl.replication_token()))
+        else:
+            done = server.term.write(federation.apply, request)
         problem = "Cannot send this datacenter's mesh gateways to the primary datacenter"
-        done.addCallbacks(self._on_sent, self._try_again, callbackArgs=(state,), errbackArgs=(problem,))
+        self._job.track(done).addCallbacks(
+            self._on_sent, self._try_again, callbackArgs=(state,), errbackArgs=(problem,)
+        )
 
     def _on_sent(self, result: object, state: FederationState) -> None:
         self._sent = state

@@ -18,6 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
+from txconsul.door.term import CurrentTerm
 from txconsul.errors import BadRequest, PermissionDenied, Unavailable
 from txconsul.grpc.client import FREQUENT_PINGS, LastingCall, SingleCall, UnaryConversation
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, ServerCall
@@ -74,6 +75,7 @@ class Peers(StateWatcher):
         self,
         store: Store,
         propose: Propose,
+        term: CurrentTerm,
         clock: IReactorTime,
         metrics: Metrics,
         remote: RemoteInfo,
@@ -86,6 +88,7 @@ class Peers(StateWatcher):
         """
         super().__init__(store, clock)
         self._propose = propose
+        self._term = term
         self._remote = remote
         self._wall = wall
         self.dial = dial
@@ -285,23 +288,23 @@ class Peers(StateWatcher):
 
     async def _forget(self, peering: Peering) -> None:
         """Delete the imported data. If the peer deleted the peering, its entry stays, so that an operator sees it."""
-        store, name = self._store, peering.name
+        term, store, name = self._term(), self._store, peering.name
         try:
             if peering.state == DELETING or store.peerings.trust_bundle(name) is not None:
                 # This write comes first, so that the stream's last one is applied before the nodes are listed.
-                await self.apply(Command.PEERING_TRUST_BUNDLE_DELETE, PeeringTrustBundleDeleteRequest(name=name))
+                await term.propose(Command.PEERING_TRUST_BUNDLE_DELETE, PeeringTrustBundleDeleteRequest(name=name))
             for node in [*store.of_peer_for_reading(name).catalog.nodes()[1]]:
                 if (store.peerings.get(peering.id) or peering).is_active:
                     return  # it was established again, and the new stream relies on what is still there
-                await self.apply(Command.DEREGISTER, DeregisterRequest(node=node.node, peer_name=name))
+                await term.propose(Command.DEREGISTER, DeregisterRequest(node=node.node, peer_name=name))
             present = store.peerings.get(peering.id) or peering  # a terminated one may have been deleted meanwhile
             if DELETING in (peering.state, present.state):
-                await self.apply(Command.PEERING_DELETE, PeeringDeleteRequest(name=name))
+                await term.propose(Command.PEERING_DELETE, PeeringDeleteRequest(name=name))
         finally:
             self._forgetting.discard(peering.id)
 
     async def apply(self, command: Command, record: Record) -> None:
-        """Replicate a change of the state."""
+        """Commit a change that a user or a peer has asked for. It waits for a restore, since they do not repeat it."""
         await self._propose(encode_command(command, record), record)
 
 

@@ -70,12 +70,10 @@ class FoundingDuty(StateWatcher):
             return
         if founding.management_token:
             await ACLInitialization(
-                server.store,
-                server.consensus.propose,
+                server,
                 initial=founding.management_token,
                 new_id=partial(new_id, writer),
                 wall=lambda: pack_time(int(writer.now() * SECOND)),
-                clock=server.clock,
             ).write_missing()
             await write_global_tokens(writer, founding.cluster)
         await write_policies(writer)  # in a secondary, DNS then works before the first replication

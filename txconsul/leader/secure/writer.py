@@ -15,7 +15,8 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.errors import LeadershipLost, NoLeader, Unavailable
+from txconsul.door.term import Term
+from txconsul.errors import NoLeader, Unavailable
 from txconsul.records.acl.objects import ACLToken, ACLTokenBatchDeleteRequest
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -70,7 +71,7 @@ class SecureWriter:
         self.now = now
         self.entropy = entropy
         self._queue: deque[tuple[Callable[[], Awaitable[Any]], Deferred[Any]]] = deque()
-        self._began_in: tuple[int, object] | None = None
+        self._began_in: Term | None = None
 
     @property
     def state(self) -> SecureState:
@@ -134,20 +135,11 @@ class SecureWriter:
         server = self.server
         if not server.status.is_leader:
             raise NoLeader()
-        self._began_in = (server.consensus.term, server.store.tables)
+        self._began_in = term = server.term
         if (verified := server.consensus.verify()) is not None:
             await verified
-        self._require_same_state()
+        term.check()
         return await work()
-
-    def _require_same_state(self) -> None:
-        """Raise an error if what the work has read may have been changed by another leader or by a restore."""
-        assert self._began_in is not None, "only inside exclusively"
-        server, (term, tables) = self.server, self._began_in
-        if term != server.consensus.term or not server.status.is_leader:
-            raise LeadershipLost()
-        if server.consensus.is_restoring or tables is not server.store.tables:
-            raise Unavailable("a snapshot is being restored")
 
     async def propose(self, command: Command, record: Record) -> None:
         """
@@ -155,8 +147,8 @@ class SecureWriter:
 
         An error is raised instead if the leader has changed, or a snapshot was restored, since that function started.
         """
-        self._require_same_state()
-        await self.server.propose(command, record)
+        assert self._began_in is not None, "only inside exclusively"
+        await self._began_in.propose(command, record)
 
     async def put(self, row: Row) -> None:
         """Store a record of the secured cluster, such as an agent or an invitation, through Raft."""
