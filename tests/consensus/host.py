@@ -15,7 +15,7 @@ from txconsul.consensus import Consensus, Observer
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.consensus.startup import Recovery
 from txconsul.driver import TimeSlicer
-from txconsul.errors import Conflict, Corrupt
+from txconsul.errors import Conflict, Corrupt, DiskFailed
 from txconsul.interfaces import ISnapshotStore, IStateMachine
 from txconsul.raft.messages import Role
 from txconsul.raft.timing import Timing
@@ -108,6 +108,27 @@ class Watcher(Observer):
     def consensus_failed(self, reason: Failure) -> None:
         """See L{Observer}."""
         self.failures.append(reason)
+
+
+class Wish:
+    """A recovery configuration with some servers."""
+
+    def __init__(self, *ids: str) -> None:
+        self.wanted = Configuration(servers=tuple(Server(id=id, address=f"{id}:8300") for id in ids))
+        self.latest: list[str] = []
+        self.uses = 0
+        self.failing = False
+
+    def configuration(self, latest: Configuration) -> Configuration:
+        """Return the new configuration."""
+        self.latest = [server.id for server in latest.servers]
+        return self.wanted
+
+    def used(self) -> None:
+        """Count the calls."""
+        if self.failing:
+            raise DiskFailed
+        self.uses += 1
 
 
 class Host:

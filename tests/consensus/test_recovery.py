@@ -8,31 +8,9 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
-from tests.consensus.host import Host
+from tests.consensus.host import Host, Wish
 from txconsul.errors import DiskFailed
-from txconsul.records.raft.log import Configuration, Server
 from txconsul.testing.clock import SimulatedClock
-
-
-class Wish:
-    """A recovery configuration with some servers."""
-
-    def __init__(self, *ids: str) -> None:
-        self.wanted = Configuration(servers=tuple(Server(id=id, address=f"{id}:8300") for id in ids))
-        self.latest: list[str] = []
-        self.uses = 0
-        self.failing = False
-
-    def configuration(self, latest: Configuration) -> Configuration:
-        """Return the new configuration."""
-        self.latest = [server.id for server in latest.servers]
-        return self.wanted
-
-    def used(self) -> None:
-        """Count the calls."""
-        if self.failing:
-            raise DiskFailed
-        self.uses += 1
 
 
 class RecoveryTests(SynchronousTestCase):

@@ -226,6 +226,7 @@ class RaftRunner(ConsensusStatus):
             clock=self._clock,
             rng=self._rng,
             policy=self._policy,
+            heartbeat_timeout=self._timing.heartbeat,
             schedule_drain=self._schedule_drain,
             failed=self._fail,
             disk_full=durability.note_full,

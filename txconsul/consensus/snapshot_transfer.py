@@ -47,6 +47,7 @@ class SnapshotTransfer:
         clock: IReactorTime,
         rng: Random,
         policy: SnapshotPolicy,
+        heartbeat_timeout: float,
         schedule_drain: Callable[[], object],
         failed: Callable[[str, Failure], object],
         disk_full: Callable[[DiskFull], object],
@@ -68,6 +69,7 @@ class SnapshotTransfer:
         self._clock = clock
         self._rng = rng
         self.policy = policy
+        self._heartbeat_timeout = heartbeat_timeout
         self._schedule_drain = schedule_drain
         self._failed = failed
         self._disk_full = disk_full
@@ -78,6 +80,7 @@ class SnapshotTransfer:
         self._sending: dict[str, Deferred[None]] = {}
         self._offered: InstallSnapshot | None = None
         self._receiver: IncomingSnapshot | None = None
+        self._sender_check: IDelayedCall
         self._replacing: Deferred[None] | None = None
         self._stopped = False
         self._next_check: IDelayedCall
@@ -281,6 +284,32 @@ class SnapshotTransfer:
             message.configuration_index,
         )
         self._receiver = IncomingSnapshot(message, create, self._on_received, self._on_receive_failed)
+        self._check_sender(self._receiver, None)
+
+    def _check_sender(self, receiver: IncomingSnapshot, awaited_before: int | None) -> None:
+        """
+        Give up an arriving snapshot if its sender no longer leads, and has sent nothing since the last check.
+
+        A sender that has lost power closes no connection. Until the transport's timeout, this server would neither
+        stand for election nor accept anything from the next leader.
+
+        @param awaited_before: the byte that was missing at the last check, if the sender did not lead then.
+        """
+        sender_leads = self._core.leader and self._core.term == receiver.message.term
+        awaited = None if sender_leads else receiver.awaited_byte
+        if awaited is not None and awaited == awaited_before:
+            self.log.warn(
+                "Giving up the snapshot from server={sender}, which is silent and no longer leads",
+                sender=receiver.message.leader,
+            )
+            receiver.lost()
+        else:
+            self._sender_check = self._clock.callLater(self._heartbeat_timeout, self._check_sender, receiver, awaited)
+
+    def _stop_receiving(self) -> None:
+        self._receiver = None
+        if self._sender_check.active():
+            self._sender_check.cancel()
 
     def receiver(self, message: InstallSnapshot) -> ISnapshotReceiver:
         """The receiver for the bytes after C{message}."""
@@ -289,14 +318,14 @@ class SnapshotTransfer:
         return DiscardedSnapshot()
 
     def _on_receive_failed(self, receiver: IncomingSnapshot) -> None:
-        self._receiver = None
+        self._stop_receiving()
         if receiver.disk_full is not None:
             self._disk_full(receiver.disk_full)
         if not self._stopped:
             self._report(self._core.snapshot_refused)
 
     def _on_received(self, receiver: IncomingSnapshot, sink: ISnapshotSink) -> None:
-        self._receiver = None
+        self._stop_receiving()
 
         async def work() -> None:
             try:

@@ -238,7 +238,13 @@ class IncomingSnapshot:
         self._broken = broken
         self._sink: ISnapshotSink | None = None
         self._size = 0
+        self._disk_wait: Deferred[None] | None = None
         self._over = False
+
+    @property
+    def awaited_byte(self) -> int | None:
+        """The position of the byte that the sender must send next; None while this server waits for its own disk."""
+        return self._size if self._disk_wait is None or self._disk_wait.called else None
 
     def write(self, data: bytes) -> Deferred[None] | None:
         if self._over:
@@ -253,7 +259,8 @@ class IncomingSnapshot:
             self.disk_full = error if isinstance(error, DiskFull) else None
             self.lost()
             return None
-        return wait if isinstance(wait, Deferred) else None
+        self._disk_wait = wait if isinstance(wait, Deferred) else None
+        return self._disk_wait
 
     def finished(self) -> None:
         if self._over:

@@ -38,7 +38,7 @@ from txconsul.raft.messages import (
     TransferFailed,
     VoteReply,
 )
-from txconsul.raft.progress import Progress
+from txconsul.raft.progress import Mode, Progress
 from txconsul.raft.replication import Leadership, Transfer
 from txconsul.raft.slow_disk import PROBE, DiskAction
 from txconsul.records.raft.log import NO_TIME, Configuration, Entry, EntryType
@@ -519,4 +519,5 @@ class RaftCore(Elections, Follower):
             leadership.snapshot_installed(progress, message.last_log_index)
             self._advance_commit(now)
         elif message.term == self.term:
+            progress.has_refused_snapshot = progress.mode is Mode.SNAPSHOT
             self.snapshot_failed(sender, now)

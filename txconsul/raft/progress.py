@@ -61,6 +61,7 @@ class Progress(msgspec.Struct, eq=False):
     @ivar commit_at: when to send the commit index if no append does so earlier. It is repeated every
         C{Timing.heartbeat}, because a restarted follower has lost it: commit indexes are not stored.
     @ivar refused_at: the value of C{match} when a pipelined append was last refused; -1 before.
+    @ivar has_refused_snapshot: whether it has refused the last snapshot.
     @ivar pause_until: only heartbeats are sent before this time. In L{Mode.SNAPSHOT}: when to try again, if known.
     """
 
@@ -84,6 +85,7 @@ class Progress(msgspec.Struct, eq=False):
     commit_at: float = float("inf")
     pause_until: float = float("-inf")
     refused_at: int = -1
+    has_refused_snapshot: bool = False
 
     def delay(self, now: float) -> float:
         """How long the leader has waited for its last reply, or is waiting for the next one if that is longer."""

@@ -352,6 +352,16 @@ class Leadership:
         return AppendEntries(self.term, self.address, previous, previous_term, commit, entries, number, committed)
 
     def _start_snapshot(self, progress: Progress, now: float, reaching: int = 0) -> None:
+        """
+        Send a snapshot that includes the entry C{reaching}.
+
+        After a refusal, the next one includes an entry of this term, as far as that is committed: a follower whose own
+        snapshot contradicts this log accepts only one of a later term. That holds for one attempt, since the refusal
+        may have had another reason, and this server may be unable to write a snapshot.
+        """
+        if progress.has_refused_snapshot:
+            progress.has_refused_snapshot = False
+            reaching = max(reaching, min(self.term_start, self._log.commit))
         progress.mode = Mode.SNAPSHOT
         progress.in_flight.clear()
         progress.pause_until = float("inf")
