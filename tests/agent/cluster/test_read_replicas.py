@@ -70,6 +70,18 @@ class MembershipTests(ReplicaTestCase):
         self.cluster.advance(5.0)
         self.assertIsNone(self.cluster.leader())
 
+    def test_emptied(self) -> None:
+        """One that has lost its data, and learns the group's ID before it announces itself, keeps no other one out."""
+        replica = self.add_replica()
+        replica.kill()
+        replica.rebuild(replica.node_id)
+        replica.configuration["retry_join"] = []
+        replica.start()
+        self.cluster.advance(2.0)
+        replica.ask("PUT", "/v1/agent/join/server1")
+        self.cluster.advance(4.0)
+        self.assertIs(self.has_vote(self.add_replica()), False)
+
     def test_slow(self) -> None:
         """A replica that stands still delays no write, and catches up afterwards."""
         replica = self.add_replica()

@@ -158,6 +158,7 @@ class Pools(ReportingMultiService):
         self._build = build
         self._tls_tags = tls_tags(configuration)
         self._added_tags: dict[str, str] = {}
+        self._group_suffix = ""
         self._given_keys = None if keys is None else dict(zip(("local", "remote"), keys, strict=True))
         self._unused_keyrings: UnusedKeyrings | None = None
         if directory and keys is None:
@@ -446,7 +447,8 @@ class Pools(ReportingMultiService):
     def announce_group(self, id: str) -> None:
         """Add the ID of this server's Raft group to its tags. It is part of the build, so that it has Consul's tags."""
         if all(pool is None or pool.node is None or not pool.node.is_leaving for pool in (self.lan, self.wan)):
-            self.add_tags({"build": self.lan.tags["build"] + GROUP_MARK + id[:13]})
+            self._group_suffix = GROUP_MARK + id[:13]
+            self.add_tags({})
 
     def set_lan_tag(self, name: str, value: str) -> None:
         """Set a tag in the LAN pool, or remove it with an empty value."""
@@ -477,8 +479,9 @@ class Pools(ReportingMultiService):
                 self._change_tags(pool, pool.core.tags)
 
     def _change_tags(self, pool: GossipPool, tags: Mapping[str, str]) -> None:
-        """Use these tags in a pool, with the present one for TLS."""
+        """Use these tags in a pool, with the present one for TLS, and with the group's ID."""
         tags = {name: value for name, value in tags.items() if name != "use_tls"} | self._tls_tags | self._added_tags
+        tags["build"] = tags["build"].partition(GROUP_MARK)[0] + self._group_suffix
         if tags != pool.tags:
             pool.change_tags(tags)
 
