@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+from typing import Any
+
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.server.bootstrap_expect import ATTEMPTS, RETRY, BootstrapExpect, Verdict, check_servers
+from txconsul.agent.server.bootstrap_expect import (
+    ATTEMPTS,
+    RETRY,
+    BootstrapExpect,
+    Verdict,
+    ask_for_group,
+    check_servers,
+)
 from txconsul.errors import NoKnownServers
 from txconsul.records.raft.log import Configuration, Suffrage
+from txconsul.records.raft.status import RaftStats
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
@@ -65,7 +76,7 @@ class GatheringTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock, self.raft = Clock(), Raft()
         self.pool = [server("a"), server("b"), server("c")]
-        self.groups: dict[str, list[str] | Exception] = {}
+        self.groups: dict[str, bool | Exception | None] = {}
         self.gathering = BootstrapExpect(
             3,
             "dc1",
@@ -77,9 +88,9 @@ class GatheringTests(SynchronousTestCase):
         self.gathering.startService()
         self.addCleanup(self.gathering.stopService)
 
-    def ask(self, server: ServerParts) -> Deferred[list[str]]:
-        """Return the members of a server's group."""
-        answer = self.groups.get(server.name, [])
+    def ask(self, server: ServerParts) -> Deferred[bool | None]:
+        """Return whether a server has a group."""
+        answer = self.groups.get(server.name, False)
         return fail(answer) if isinstance(answer, Exception) else succeed(answer)
 
     def test_begins(self) -> None:
@@ -103,7 +114,7 @@ class GatheringTests(SynchronousTestCase):
 
     def test_groupExists(self) -> None:
         """If one server already belongs to a group, no group is started: its leader will add this server."""
-        self.groups["b"] = ["10.0.0.9:8300"]
+        self.groups["b"] = True
         self.gathering.try_bootstrap()
         self.groups.clear()
         self.gathering.try_bootstrap()
@@ -123,7 +134,7 @@ class GatheringTests(SynchronousTestCase):
     def test_disagreementWithGroup(self) -> None:
         """If one server already belongs to a group, differing values of C{bootstrap_expect} are no error."""
         self.pool[1] = server("b", expect="5")
-        self.groups["c"] = ["10.0.0.9:8300"]
+        self.groups["c"] = True
         self.assertEqual((self.mistakes(), self.raft.begun), (0, []))
 
     def test_stored(self) -> None:
@@ -141,6 +152,43 @@ class GatheringTests(SynchronousTestCase):
             self.clock.advance(RETRY.first * 2**attempt)
         self.assertEqual(len(self.raft.begun), 1)
 
+    def waitFor(self, *answers: bool | Exception | None) -> None:
+        """Let the server b give each of these answers for five minutes."""
+        for answer in answers:
+            self.groups["b"] = answer
+            self.gathering.try_bootstrap()
+            self.clock.pump([1.0] * 300)
+
+    def test_startingWithData(self) -> None:
+        """A server that reads its data does not count as empty, however long that takes."""
+        self.waitFor(None, True)
+        self.assertEqual(self.raft.begun, [])
+
+    def test_startingWithoutData(self) -> None:
+        """The group starts when a starting server turns out to be empty, without a change in the gossip pool."""
+        self.waitFor(None)
+        self.groups.clear()
+        self.clock.advance(RETRY.first)
+        self.assertEqual(len(self.raft.begun), 1)
+
+    def test_failsWhileStarting(self) -> None:
+        """A server that stops responding while it reads its data does not count as empty."""
+        self.waitFor(None, NoKnownServers())
+        self.assertEqual(self.raft.begun, [])
+
+    def test_startingServerIsReplaced(self) -> None:
+        """A server that has never finished its start is no obstacle after it has left."""
+        self.waitFor(None, NoKnownServers())
+        self.pool[1:2] = server("b", MemberStatus.LEFT), server("d")
+        self.clock.advance(RETRY.first)
+        self.assertEqual([one.id for one in self.raft.begun[0].servers], ["id-a", "id-d", "id-c"])
+
+    def test_stoppedWhileWaiting(self) -> None:
+        """After the stop, a starting server is not asked again."""
+        self.waitFor(None)
+        self.gathering.stopService()
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
     def test_stopped(self) -> None:
         """After the stop, no call is scheduled."""
         self.groups["b"] = NoKnownServers()
@@ -148,3 +196,37 @@ class GatheringTests(SynchronousTestCase):
         self.gathering.stopService()
         self.assertEqual(self.clock.getDelayedCalls(), [])
         self.gathering.startService()
+
+
+class AskingTests(SynchronousTestCase):
+    """L{ask_for_group} asks a server of txconsul or of Consul."""
+
+    OURS = "1.21.4:txconsul-0.10.0"
+
+    def ask(self, build: str, response: object, status: MemberStatus = MemberStatus.ALIVE) -> Deferred[bool | None]:
+        """Ask a server with this build. It has one peer, and gives this response for its statistics."""
+        member = Member("b", bytes(4), 8301, {"build": build}, status, bytes(6))
+        forwarder = SimpleNamespace(
+            ask=lambda *_: fail(response) if isinstance(response, Exception) else succeed(response)
+        )
+        routing: Any = SimpleNamespace(forwarder=forwarder, peers=lambda _: succeed(["10.0.0.9:8300"]))
+        pool: Any = SimpleNamespace(core=SimpleNamespace(members={"b": member}))
+        return Deferred.fromCoroutine(ask_for_group(routing, pool, server("b", status, build=build)))
+
+    def test_responses(self) -> None:
+        """A server has a group if it has a log. While it starts, that is not known."""
+        responses = RaftStats(), RaftStats(last_index=1), RaftStats(is_starting=True)
+        self.assertEqual([self.successResultOf(self.ask(self.OURS, one)) for one in responses], [False, True, None])
+
+    def test_consul(self) -> None:
+        """A server of Consul has a group if it has peers, also with an empty log."""
+        self.assertIs(self.successResultOf(self.ask("1.21.4:abc", RaftStats())), True)
+
+    def test_silentWithGroupID(self) -> None:
+        """A living server that announces a group may have one, although it does not respond."""
+        self.assertIsNone(self.successResultOf(self.ask(f"{self.OURS}+gid.0123456789abc", NoKnownServers())))
+
+    def test_silentWithoutGroupID(self) -> None:
+        """Otherwise the error is passed on, also for a failed server with a group."""
+        self.failureResultOf(self.ask(self.OURS, NoKnownServers()), NoKnownServers)
+        self.failureResultOf(self.ask(f"{self.OURS}+gid.0123", NoKnownServers(), MemberStatus.FAILED), NoKnownServers)

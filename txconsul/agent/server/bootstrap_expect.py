@@ -2,32 +2,37 @@
 C{bootstrap_expect}: servers form a Raft group together.
 
 Each server waits until the expected number is in the gossip pool, asks whether any of them has a group already, and
-then writes the same first configuration as the others.
+then writes the same first configuration as the others. A server that still reads its data is waited for.
 
 Source: Consul's documentation of C{bootstrap_expect}.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import NamedTuple
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
+from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
 from txconsul.backoff import Backoff
 from txconsul.consensus import Consensus
+from txconsul.endpoints.operator import status
 from txconsul.errors import TxconsulError
+from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.jobs import NoJob
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.log import Configuration, Server
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import ServerParts
+from txconsul.serf.server_members import ServerParts, group_of
 
-#: Attempts to get the peers of a server before it counts as one without a group, and the pauses.
+#: Attempts to ask a server before it counts as one without a group, and the pauses.
 ATTEMPTS = 6
 RETRY = Backoff(1.0, 32.0)
 #: Seconds before L{MissingBootstrap} logs: without C{retry_join}, with it, and again.
@@ -74,6 +79,24 @@ def check_servers(expect: int, datacenter: str, servers: Iterable[ServerParts]) 
     return Verdict(tuple(local_servers))
 
 
+async def ask_for_group(routing: Routing, pool: GossipPool, server: ServerParts) -> bool | None:
+    """
+    Return whether a server belongs to a Raft group. None means that it may: it still reads its data, or it does not
+    respond but has the ID of a group in its tags.
+
+    @raise TxconsulError: it does not respond, and has no such ID.
+    """
+    if not any(server.release):  # Consul's servers join the pool only after reading, but their log may be empty
+        return bool(await routing.peers(server))
+    try:
+        stats = await routing.forwarder.ask(server, status.raft_stats.name, DCSpecificRequest())
+    except TxconsulError:
+        if (member := pool.core.members.get(server.name)) is not None and group_of(member):
+            return None
+        raise
+    return None if stats.is_starting else bool(stats.last_index)
+
+
 class BootstrapExpect(Service):
     """Tries to form a group until this server belongs to one."""
 
@@ -85,21 +108,25 @@ class BootstrapExpect(Service):
         expect: int,
         datacenter: str,
         servers: Callable[[], Iterable[ServerParts]],
-        peers: Callable[[ServerParts], Deferred[list[str]]],
+        has_group: Callable[[ServerParts], Awaitable[bool | None]],
         consensus: Consensus,
         clock: IReactorTime,
     ) -> None:
         """
         @param servers: returns the servers that gossip knows.
-        @param peers: requests the Raft peers of a server.
+        @param has_group: see L{ask_for_group}.
         """
         self._expect = expect
         self._datacenter = datacenter
         self._servers = servers
-        self._peers = peers
+        self._has_group = has_group
         self._consensus = consensus
         self._clock = clock
         self._bootstrapping: Deferred[None] | None = None
+        self._next_attempt: IDelayedCall | None = None
+        #: The IDs of the servers that may have a group, until they respond that they have none.
+        self._uncertain: set[str] = set()
+        self._warnings = ThrottledLog(clock, "txconsul.agent")
         self._logged_problem = ""
         self._is_done = False
 
@@ -107,6 +134,7 @@ class BootstrapExpect(Service):
         """Stop trying."""
         super().stopService()
         cancel(self._bootstrapping)
+        cancel(self._next_attempt)
 
     def try_bootstrap(self) -> None:
         """Form the Raft group if enough servers are known. Call this after each change in the gossip pool."""
@@ -123,7 +151,11 @@ class BootstrapExpect(Service):
 
     async def _bootstrap(self, servers: tuple[ServerParts, ...], problem: str) -> None:
         for server in servers:
-            if await self._peers_of(server):
+            has_group = await self._ask(server)
+            if has_group is None:
+                self._wait_for(server)
+                return
+            if has_group:
                 self._log.info("{server} belongs to a group already, which will take this one in", server=server.name)
                 self._is_done = True
                 return
@@ -139,12 +171,17 @@ class BootstrapExpect(Service):
             Configuration(servers=tuple(Server(id=server.id, address=server.address) for server in servers))
         )
 
-    async def _peers_of(self, server: ServerParts) -> list[str]:
-        """The addresses of a server's group; none if it does not respond."""
+    async def _ask(self, server: ServerParts) -> bool | None:
+        """
+        Return whether a server has a group; None if that is not known yet. One that does not respond counts as one
+        without a group at last, unless there was a sign that it has data.
+        """
         for attempt in range(ATTEMPTS):
             try:
-                return await maybeDeferred(self._peers, server)
+                has_group = await self._has_group(server)
             except TxconsulError as error:
+                if server.id in self._uncertain:
+                    return None
                 pause = RETRY.pause(attempt + 1)
                 self._log.warn(
                     "{server} does not say whether it belongs to a group, and is asked again in {pause} s: {error}",
@@ -153,7 +190,22 @@ class BootstrapExpect(Service):
                     error=error,
                 )
                 await deferLater(self._clock, pause)
-        return []
+            else:
+                (self._uncertain.add if has_group is None else self._uncertain.discard)(server.id)
+                return has_group
+        return False
+
+    def _wait_for(self, server: ServerParts) -> None:
+        """Begin again soon, with the servers that are in the pool then."""
+        self._warnings.warn(
+            server.id,
+            "No cluster is bootstrapped while {server} may have the data of one: it is starting, or does not respond."
+            " If it is lost for good, run 'txconsul force-leave {server}'",
+            server=server.name,
+        )
+        self._logged_problem = ""
+        cancel(self._next_attempt)
+        self._next_attempt = self._clock.callLater(RETRY.first, self.try_bootstrap)
 
 
 class MissingBootstrap(Service):

@@ -232,7 +232,7 @@ class ServerDelegate(ReportingMultiService):
             configuration.bootstrap_expect,
             configuration.datacenter,
             group.parts,
-            partial(ask_for_group, routing),
+            partial(ask_for_group, routing, pools.lan),
             self.server.consensus,
             network.clock,
         )
