@@ -276,7 +276,7 @@ class ServerDelegate(ReportingMultiService):
             return
         ScheduledSnapshots(
             destinations,
-            SparedArchives(server.context.store, server.door, self._configuration.datacenter),
+            SparedArchives(server.context),
             server.context.snapshots,
             stores.archives,
             settings.interval,

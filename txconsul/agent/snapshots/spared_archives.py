@@ -18,15 +18,12 @@ from twisted.internet.defer import DeferredLock
 
 from txconsul.agent.snapshots.storage import Storage, StorageFailed
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
-from txconsul.door.method_registry import call_method
-from txconsul.endpoints.operator.cluster import write_metadata
+from txconsul.door.server_context import ServerContext
+from txconsul.door.term import Term
 from txconsul.errors import Corrupt
-from txconsul.interfaces import ICaller
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
-from txconsul.records.query import ITSELF
 from txconsul.state.origin import SPARED_KEY, is_new_state
-from txconsul.state.store import Store
 from txconsul.storage.snapshot_archive import open_archive
 
 #: A server that loses its disk at each start would add an archive each time. So only this many of the oldest stay
@@ -55,8 +52,8 @@ def _decode(text: str | bytes) -> _Record:
 class SparedArchives:
     """The record of one datacenter, for all its destinations."""
 
-    def __init__(self, store: Store, door: ICaller, datacenter: str) -> None:
-        self._store, self._door, self._datacenter = store, door, datacenter
+    def __init__(self, server: ServerContext) -> None:
+        self._server, self._store = server, server.store
         self._lock = DeferredLock()
 
     @property
@@ -82,14 +79,14 @@ class SparedArchives:
 
     async def add(self, times: Iterable[int], own_since: int) -> None:
         """Spare more archives. @param own_since: the earliest time of the next archive."""
+        term = Term(self._server)
         async with self._lock:
             if (record := self._record()) is not None:
                 spared = sorted({*record.spared, *times})
                 del spared[SPARED_MAX:-SPARED_MAX]
                 record = _Record(record.own_since or own_since, tuple(spared))
                 entry = SystemMetadataEntry(key=SPARED_KEY, value=msgspec.json.encode(record).decode())
-                request = SystemMetadataRequest(datacenter=self._datacenter, op="upsert", entry=entry)
-                await call_method(self._door.call, write_metadata, request, ITSELF)
+                await term.propose(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entry))
 
 
 def archives_to_spare(storage: Storage, names: Mapping[int, str], progress: Callable[[float], None]) -> set[int]:
