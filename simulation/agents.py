@@ -18,6 +18,7 @@ from simulation.agents_faults import AgentsFaults
 from simulation.agents_kv_events import Following, events_are_complete, events_in
 from simulation.agents_kv_expiry import ExpiringKeysClient
 from simulation.agents_kv_replication import COPYING, REPLICATION, Replicated
+from simulation.agents_sessions import SHORT_SESSIONS, RenewingClient
 from simulation.agents_tls import tls_configuration
 from simulation.agents_workloads import WORKLOADS, Running, StaleReading
 from simulation.doctor.rules import DoctorRules
@@ -41,11 +42,14 @@ CHECK_SECONDS = 0.1
 SIZES = (1, 3, 3)
 CLIENT_AGENTS = (0, 1, 2)
 #: The share of simulations with two datacenters, each with one initial server. The second one copies keys of the first.
+#: More servers cost too much time here; the world C{datacenters} has them.
 WIDE_SHARE = 0.1
 #: Fast elections, so that much happens in a few seconds.
 CONFIGURATION: dict[str, object] = {"performance": {"raft_multiplier": 1}}
 #: The share of simulations with keys that expire.
 EXPIRING_SHARE = 0.4
+#: The share of simulations with sessions that expire.
+RENEWING_SHARE = 0.4
 #: The share of simulations with ACLs. Requests without a token use the agent's default token there.
 ACL_SHARE = 0.3
 #: The share of simulations whose servers keep the events of keys, which clients then follow.
@@ -76,6 +80,8 @@ def configuration_of_seed(seed: int, datacenters: Sequence[str]) -> dict[str, ob
         configuration |= {"primary_datacenter": "dc1", "acl": acl}
     if Random(f"followed {seed}").random() < FOLLOWED_SHARE:
         configuration["kv_events"] = {"enabled": True}
+    if Random(f"renews {seed}").random() < RENEWING_SHARE:
+        configuration |= SHORT_SESSIONS
     if Random(f"tls {seed}").random() < TLS_SHARE:
         configuration |= tls_configuration(datacenters)
     if Random(f"follower reads {seed}").random() < FOLLOWER_READS_SHARE:
@@ -134,10 +140,11 @@ class AgentsWorld:
         ]
         if rng.random() < 0.3:
             self.clients.append(Running(self, 0, Random(f"running {seed}"), self.cluster.agents))
-        if self.size > 1:
-            self.clients.append(StaleReading(self, 0, Random(f"stale reading {seed}"), self.cluster.agents))
+        self.clients.append(StaleReading(self, 0, Random(f"stale reading {seed}"), self.cluster.agents))
         if Random(f"expires {seed}").random() < EXPIRING_SHARE:
             self.clients.append(ExpiringKeysClient(self, 0, Random(f"expiring {seed}"), self.cluster))
+        if "session_ttl_min" in configuration:
+            self.clients.append(RenewingClient(self, 0, Random(f"renewing {seed}")))
         if is_wide:
             self.clients.append(Replicated(self, 0, Random(f"replicated {seed}")))
         for client in self.clients:
@@ -257,7 +264,7 @@ class AgentsWorld:
         it is the first server and has left: then the others do not contact it, and it has no addresses to join.
         """
         if not self.faults.moves and self.size > 1:
-            return
+            return  # neither can have happened, so all must rejoin without help
         for agent in [agent for agent in self.cluster.agents.values() if not self._responds(agent)]:
             self._restart_with_leader(agent)
 
@@ -322,7 +329,7 @@ class AgentsWorld:
 
     def _check_doctor(self, _: float) -> None:
         """Check that the doctor has no finding. This comes last, so that it changes nothing for the other rules."""
-        self.faults.set_clocks()
+        self.faults.set_clocks()  # a wrong clock is a true finding
         deadline = self.clock.now + HEALING_SECONDS
         while self.clock.now < deadline and not all(map(self._has_rejoined, self.cluster.agents.values())):
             self._run(self.clock.now + 1.0)
@@ -345,7 +352,7 @@ class AgentsWorld:
         """Check that the clients that follow KV events got every event of the Raft log."""
         leader = self.cluster.leader()
         if leader is None or leader.agent is None or leader.disk.log.base:
-            return  # the log has no beginning any more
+            return  # only a log with its beginning tells which events there were
         applied = leader.agent.server.consensus.applied_index
         expected = events_in([entry for entry in leader.disk.log.entries if entry.index <= applied])
         for follower in self._following:

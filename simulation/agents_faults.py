@@ -1,4 +1,9 @@
-"""The faults of simulated agents, chosen by the seed as in L{simulation.raft_faults}."""
+"""
+The faults of simulated agents, chosen by the seed as in L{simulation.raft_faults}.
+
+No snapshot is restored and no disk is emptied, since both may undo acknowledged writes, which no history allows. Only
+servers get faults of disks, since client agents in memory store nothing.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,11 @@ from txconsul.testing.memory_cluster import MemoryCluster
 SYNC_SECONDS = 0.001
 #: The timeout of operators' requests.
 OPERATOR_SECONDS = 30.0
-#: The most agents.
+#: The share of pauses that outlast the TTLs of keys, sessions and cached tokens, and their range in seconds. Tombstones
+#: live for 15 minutes, which would multiply the time of a run.
+LONG_PAUSE_SHARE = 0.25
+LONG_PAUSE_SECONDS = (20.0, 45.0)
+#: The most agents. More only cost time.
 AGENTS_MAX = 7
 #: The kinds of faults, with what the cluster needs for them: several agents, read replicas, or several datacenters.
 FAULTS = {
@@ -102,8 +111,19 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
 
     def _pause_server(self, agent: MemoryAgent) -> None:
         seconds = self._rng.choice((0.3, 2.0, 8.0)) * (0.5 + self._rng.random())
+        if self._rng.random() < LONG_PAUSE_SHARE:
+            seconds = self._rng.uniform(*LONG_PAUSE_SECONDS)
         self._trace(f"*> {agent.name} stands still for {seconds:.3f} s")
         agent.pause(seconds)
+
+    def _pause_leader(self) -> None:
+        """Pause the leader. If a session expires soon, do so just before: it then acts on that first when it wakes."""
+        leader, now = self._leader(), self._clock.now
+        deadlines = leader.agent.server.duties.timers._deadlines.values() if leader and leader.agent else ()
+        if leader is not None and 0.001 < (left := min(deadlines, default=now) - now) < 2.0:
+            self._clock.callLater(left - 0.001, self._pause_server, leader)
+        else:
+            super()._pause_leader()
 
     def _move(self) -> None:
         """Kill an agent and restart it at another address."""
@@ -148,7 +168,7 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
         self._request(self._random_process(), "POST", "/v1/operator/raft/transfer-leader")
 
     def _switch_replica(self) -> None:
-        """A read replica restarts as a voter, or as a read replica again."""
+        """A read replica restarts as a voter, or as a read replica again. Others never do, so that voters remain."""
         agent = self._rng.choice(self._replicas)
         self._crash(agent, False)
         is_replica = agent.configuration["read_replica"] = not agent.configuration["read_replica"]

@@ -96,6 +96,7 @@ class Locking(Workload):
             await self.request(
                 "PUT", "/v1/catalog/register", {"Datacenter": DATACENTER, "Node": self._NODE, "Address": "192.0.2.2"}
             )
+            # The model of a lock has no time, so there is no lock delay. RenewingClient has sessions with a TTL.
             settings = {"LockDelay": "0s", "NodeChecks": [], "Name": self.client, "Node": self._NODE}
             self._sessions[key] = (await self.request("PUT", "/v1/session/create", settings)).json()["ID"]
         elif choice < 0.5:
@@ -189,6 +190,7 @@ class StaleReading(WorkloadClient):
     async def step(self) -> None:
         """See L{WorkloadClient}."""
         servers = [agent for agent in self._agents.values() if agent.configuration["server"]]
+        # The requests name the first datacenter, so a server of another one would not respond from its own state.
         server = self._rng.choice([server for server in servers if server.configuration["datacenter"] == DATACENTER])
         target = self._rng.choice(list(self._TARGETS))
         before = self._index_before_restart(server, target)

@@ -8,7 +8,7 @@ from unittest.mock import patch
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from simulation import agents
+from simulation import agents, agents_faults
 from simulation.agents import AgentsWorld
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
@@ -16,7 +16,11 @@ from tests import planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.consensus.read_indexes import ReadIndexes
+from txconsul.door.method_registry import call_method
+from txconsul.door.term import Term
+from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.raft.core import RaftCore
+from txconsul.records.query import ITSELF
 from txconsul.records.txn import TxnRequest
 from txconsul.state.kv_events import publisher as kv_event_publisher
 from txconsul.state.kv_events.changes import events_of
@@ -65,7 +69,7 @@ class MistakeTests(PlantedErrorCase):
         def sync(store: Any) -> Deferred[int]:
             return succeed(store.last)
 
-        with patch.object(MemoryLogStore, "sync", sync), patch.object(agents, "EXPIRING_SHARE", 0.0):
+        with patch.object(MemoryLogStore, "sync", sync), patch.multiple(agents, EXPIRING_SHARE=0.0, RENEWING_SHARE=0.0):
             report = self.found(range(40))
         self.assertIn("histories_are_linearizable", report)
         self.assertIn("again:   python -m simulation agents --seed", report)
@@ -119,6 +123,25 @@ class MistakeTests(PlantedErrorCase):
 
         with patch.object(agents, "FOLLOWED_SHARE", 1.0), patch.object(kv_event_publisher, "events_of", some):
             self.assertIn("events_are_complete", self.found(range(40)))
+
+    @planted_error
+    def test_forwardedExpiry(self) -> None:
+        """A frozen leader whose expiries of sessions reach its successor."""
+
+        def write(term: Term, method: Any, request: Any) -> Any:
+            return call_method(term._server.ask, method, request, ITSELF)
+
+        self.patch(Term, "write", write)
+        self.patch(agents, "RENEWING_SHARE", 1.0)
+        self.patch(agents_faults, "FAULTS", {"pause_leader": ""})
+        self.assertIn("renewed_sessions_stay", self.found(range(40), servers=3))
+
+    @planted_error
+    def test_renewalDuringExpiry(self) -> None:
+        """A leader that acknowledges a renewal when it has proposed the end of the session."""
+        self.patch(SessionTTL, "is_expiring", lambda timers, id: False)
+        self.patch(agents, "RENEWING_SHARE", 1.0)
+        self.assertIn("renewed_sessions_stay", self.found(range(40)))
 
     def test_silence(self) -> None:
         """Clients that get no response any more."""

@@ -1,0 +1,178 @@
+"""A duty's write ends with the leadership or at a restore, and the duty decides again if the term goes on."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.endpoints.serving import Served
+from txconsul.codec.config_entry import entry_from
+from txconsul.door.term import RestoreUnderWay
+from txconsul.endpoints.catalog.registration import register
+from txconsul.endpoints.mesh.config_entries import apply
+from txconsul.errors import DiskFull, LeadershipLost, NoLeader, NoSpaceAtOthers, NotYetWritten
+from txconsul.leader.cluster_initialization import FEATURES, RETRY_SECONDS, FirstWrites, features
+from txconsul.leader.kv.session_ttl import INTERRUPTED_SECONDS, SessionTTL
+from txconsul.metrics.jobs import Job
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.command import Command
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
+from txconsul.records.query import QueryOptions
+from txconsul.state.store import Store
+from txconsul.steps import SLICE_SECONDS
+from txconsul.testing import MemoryCluster
+
+NODE = RegisterRequest(node="n", address="10.0.0.1")
+
+
+class TermTests(SynchronousTestCase):
+    def test_ended(self):
+        """Nothing is written after the loss of the leadership, in a later one, or during or after a restore."""
+        for error, change in (
+            (LeadershipLost, lambda it: setattr(it, "status", it.status._replace(is_leader=False))),
+            (LeadershipLost, lambda it: setattr(it.consensus, "term", 2)),
+            (RestoreUnderWay, lambda it: setattr(it.consensus, "is_restoring", True)),
+            (RestoreUnderWay, lambda it: setattr(it.store, "tables", Store().tables)),
+        ):
+            served = Served()
+            change(served.context)
+            self.failureResultOf(served.term().propose(Command.REGISTER, NODE), error)
+            self.failureResultOf(served.term().write(register, NODE), error)
+            self.assertEqual(served.consensus.proposed, [])
+
+    def test_notHeld(self):
+        """A write that Raft refuses fails at once."""
+        served = Served()
+        served.consensus.refused = NoLeader()
+        self.failureResultOf(served.term().write(register, NODE), NoLeader)
+
+    def test_restoreDuringValidation(self):
+        """A write is not proposed if a restore begins while it is validated."""
+        served = Served()
+
+        def validate(entry):
+            for _ in range(3):
+                served.clock.rightNow += SLICE_SECONDS
+                yield
+
+        self.patch(ProxyConfigEntry, "validate_in_steps", validate)
+        done = served.term().write(apply, ConfigEntryRequest(op="upsert", entry=entry_from({"Kind": "proxy-defaults"})))
+        served.consensus.is_restoring = True
+        served.clock.advance(1)
+        self.failureResultOf(done, RestoreUnderWay)
+
+    def test_firstWrites(self):
+        """The first writes are repeated after a failed transfer, and after a failed restore."""
+        for name, value in (("refused", NoLeader()), ("is_restoring", True)):
+            served = Served()
+            interruption = self.patch(served.consensus, name, value)
+            job = Job("initialization", served.clock.seconds)
+            FirstWrites(served.context, lambda store=served.store: features(store, "dc1", ()), job).startService()
+            interruption.restore()
+            served.clock.advance(RETRY_SECONDS)
+            self.assertEqual([record.entry.key for _, record in served.consensus.proposed], list(FEATURES))
+
+
+class RenewalTests(SynchronousTestCase):
+    """A renewal is acknowledged only if it has an effect. The session expires after 20 seconds."""
+
+    def setUp(self):
+        served = self.served = Served()
+        self.clock, self.consensus = served.clock, served.consensus
+        served.leader.timers = SessionTTL(served.store, served.term, "dc1", served.clock)
+        served.leader.timers.startService()
+        served.call("Catalog.Register", NODE)
+        request = SessionRequest(op="create", session=Session(node="n", ttl="10s"))
+        self.id = self.successResultOf(served.call("Session.Apply", request))
+
+    def renew(self, **options):
+        return self.served.call(
+            "Session.Renew", SessionSpecificRequest(session_id=self.id, options=QueryOptions(**options))
+        )
+
+    def lives(self):
+        return self.served.store.sessions.get(self.id)[1] is not None
+
+    def test_withoutLease(self):
+        """A leader without a lease first verifies its leadership, even if the client allows stale responses."""
+        self.consensus.leased, self.consensus.unverified = False, Deferred()
+        done = self.renew(allow_stale=True)
+        self.assertNoResult(done)
+        self.consensus.unverified.callback(None)
+        self.assertEqual(len(self.successResultOf(done).value), 1)
+
+    def test_duringExpiry(self):
+        """A renewal waits for the proposed end of its session, and then finds none."""
+        committed, propose = Deferred(), self.consensus.propose
+        self.consensus.propose = lambda *entry: committed.addCallback(lambda _: propose(*entry))
+        self.clock.advance(20)
+        done = self.renew()
+        committed.callback(None)
+        self.clock.advance(1)
+        self.assertEqual(self.successResultOf(done).value, [])
+
+    def test_expiryInLog(self):
+        """No renewal succeeds while the end is in the log without a commit, even if a later attempt is refused."""
+        for self.consensus.refused in (NoSpaceAtOthers(), DiskFull()):
+            self.clock.advance(20)
+        done = self.renew()
+        self.clock.pump([1] * 8)
+        self.failureResultOf(done, NotYetWritten)
+
+    def test_renewedAfterRefusal(self):
+        """A session stays if it is renewed after its end was refused, as during a transfer that fails."""
+        self.consensus.refused = NoLeader()
+        self.clock.advance(20)
+        self.consensus.refused = None
+        self.renew()
+        self.clock.pump([1] * 19)
+        self.assertTrue(self.lives())
+
+    def test_expiresAfterRefusal(self):
+        """Without a renewal, it ends soon."""
+        self.consensus.refused = NoLeader()
+        self.clock.advance(20)
+        self.consensus.refused = None
+        self.clock.advance(INTERRUPTED_SECONDS)
+        self.assertFalse(self.lives())
+
+
+@slow
+class InterruptedExpiryTests(SynchronousTestCase):
+    """A session of a cluster expires while its leader cannot write."""
+
+    def start(self, servers):
+        self.cluster = MemoryCluster(servers).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(15)
+        self.leader = self.cluster.leader()
+        self.leader.ask("PUT", "/v1/catalog/register", {"Node": "n", "Address": "192.0.2.1"})
+        return self.leader.ask("PUT", "/v1/session/create", {"TTL": "10s", "Node": "n", "NodeChecks": []}).json()["ID"]
+
+    def sessions(self):
+        return [session["ID"] for session in self.cluster.leader().ask("GET", "/v1/session/list").json()]
+
+    def test_frozenLeader(self):
+        """A frozen leader does not end a session that was renewed at its successor."""
+        session = self.start(3)
+        follower = next(server for server in self.cluster.servers if server is not self.leader)
+        expires = self.leader.agent.server.duties.timers._deadlines[session]
+        self.cluster.advance(expires - self.cluster.clock.seconds() - 0.001)
+        self.leader.pause(25)
+        for seconds in (15, 5, 10):
+            self.cluster.advance(seconds)
+            status = follower.ask("PUT", f"/v1/session/renew/{session}").status
+        self.assertEqual(status, 200)
+
+    def test_restore(self):
+        """The restored session has its full time."""
+        session = self.start(1)
+        archive = self.leader.ask("GET", "/v1/snapshot").body
+        self.cluster.advance(19.5)
+        self.leader.disk.sync_seconds = lambda: 0.7
+        self.assertEqual(self.leader.ask("PUT", "/v1/snapshot", archive).status, 200)
+        self.cluster.advance(10)
+        self.assertEqual(self.sessions(), [session])
