@@ -11,7 +11,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.state.every_kind import full, restored
 from txconsul.errors import Unavailable
 from txconsul.records.command import Command
+from txconsul.state.acl.tokens import BOOTSTRAP_INDEX
 from txconsul.state.digests import _TABLES, differences, digest_tables
+from txconsul.state.mesh.ca import BUILTIN, SERIAL
+from txconsul.state.schema.names import ROOTS
 from txconsul.state.snapshot import ORDER, PIECE_BYTES, PIECE_RECORDS
 from txconsul.steps import finish
 
@@ -39,7 +42,7 @@ class DigestTests(SynchronousTestCase):
         for position in range(len(full().store.tables.all())):
             store = full().store
             table = store.tables.all()[position]
-            key = {"kvs": b"k", "tombstones": b"gone"}.get(table.name) or next(iter(table.rows))
+            key = {"kvs": b"k", "tombstones": b"gone", "index": "kvs"}.get(table.name) or next(iter(table.rows))
             table.put(key, changed(table.get(key) if isinstance(key, bytes) else table.rows[key]))
             self.assertEqual(self.differing(store), [table.name])
 
@@ -56,10 +59,23 @@ class DigestTests(SynchronousTestCase):
         self.assertEqual(self.differing(restored(b"".join(full().machine.freeze())).store), [])
 
     def test_indexesOfConsul(self):
-        """After a move from Consul, only the servers that got a snapshot have the indexes of its derived tables."""
+        """A server that has loaded a snapshot of Consul has other indexes of the catalog, which is no difference."""
         store = full().store
-        store.tables.raise_index(7, "gateway-services", "mesh-topology")
+        for name in (
+            *("gateway-services", "mesh-topology", "service-virtual-ips.imported", "kind_service_names.typical"),
+            *("services", "service_kind.typical", "peer.~:service.web", "peer.~:node_last_extinction"),
+            *("peer.~:mesh.web", "peer.~:mesh_last_extinction"),
+        ):
+            store.tables.raise_index(9999, name)
+        store.of_peer("east").tables.raise_index(9999, "peer.~:service.web")
         self.assertEqual(self.differing(store), [])
+
+    def test_indexesThatWritesUse(self):
+        """The rows of the index table on which the result of a write depends are compared."""
+        for name in (BOOTSTRAP_INDEX, BUILTIN, SERIAL, ROOTS, "tombstones"):
+            store = full().store
+            store.tables.raise_index(9999, name)
+            self.assertEqual(self.differing(store), ["index"], name)
 
     def test_salt(self):
         """Each digest depends on the salt."""

@@ -1,7 +1,8 @@
 """
 Computes a digest of each replicated table, so that servers can compare their states.
 
-A digest covers the rows as a snapshot has them. What a server derives from these rows is not compared.
+A digest covers the rows as a snapshot has them. What a server derives from these rows is not compared, nor are the
+indexes of the catalog's responses.
 """
 
 from __future__ import annotations
@@ -36,8 +37,9 @@ _TABLES: dict[int, str] = {
     Command.RESOURCE_OPERATION: "resources",
     Command.CHUNKING_STATE: "chunked-commands",
 }
-#: Rows of the index table that only Consul writes. A server has them if it once loaded a snapshot of Consul.
-_CONSUL_INDEXES = ("gateway-services", "mesh-topology")
+#: How the names of the catalog's rows in the index table begin. Consul writes other rows and values there, which a
+#: server keeps if it once loaded a snapshot of Consul. They only end blocking queries; no write depends on them.
+_CATALOG_INDEXES = ("peer.", "nodes", "checks", "service", "kind_service_names.", "gateway-services", "mesh-topology")
 
 
 def digest_tables(store: Store, salt: bytes) -> Steps[Digests]:
@@ -56,7 +58,7 @@ def _hash_rows(kinds: Iterable[tuple[int, Values]], salt: bytes, store: Store, t
     count = size = 0
     for type_, values in kinds:
         for value, weight in values:
-            if weight != PAUSE and not _is_only_consuls(type_, value):
+            if weight != PAUSE and not _is_catalog_index(type_, value):
                 table, row = _row_of(type_, value)
                 packed = pack(row)
                 hashes[table].update(packed)
@@ -70,8 +72,8 @@ def _hash_rows(kinds: Iterable[tuple[int, Values]], salt: bytes, store: Store, t
     return {table: TableDigest(rows=rows[table], digest=hashes[table].hexdigest()) for table in rows}
 
 
-def _is_only_consuls(type_: int, value: Any) -> bool:
-    return type_ == Command.INDEX and value["Key"] in _CONSUL_INDEXES
+def _is_catalog_index(type_: int, value: Any) -> bool:
+    return type_ == Command.INDEX and value["Key"].startswith(_CATALOG_INDEXES)
 
 
 def _row_of(type_: int, value: Any) -> tuple[str, object]:

@@ -1,10 +1,13 @@
-"""A datacenter in which a server announces that it runs Consul."""
+"""A datacenter in which a server announces that it runs Consul, and the last steps of a migration."""
 
 from __future__ import annotations
 
+from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.agent.cluster.connected import Connected
+from tests.cli.invoking import invoke
 from txconsul import CONSUL_VERSION
 from txconsul.testing import MemoryCluster
 
@@ -58,3 +61,55 @@ class MixedServersTests(SynchronousTestCase):
         self.start(datacenters=("dc1", "dc2"))
         self.assertEqual(self.delete_prefix(), 200)
         self.assertEqual(self.client.ask("DELETE", "/v1/kv/y%00?recurse&dc=dc2").status, 500)
+
+
+@slow
+class RepairTests(SynchronousTestCase):
+    """One server has other virtual addresses and no earlier log, as after loading a snapshot of Consul."""
+
+    def setUp(self):
+        cluster = MemoryCluster(3, 1)
+        self.odd, self.client = cluster["server3"], cluster["client1"]
+        self.odd.configuration["raft_trailing_logs"] = 1
+        self.cluster = self.enterContext(cluster)
+        cluster.advance(15)
+        for name in ("orders", "payments"):
+            self.client.ask("PUT", "/v1/config", {"Kind": "service-defaults", "Name": name})
+        self.client.ask("PUT", "/v1/kv/later", "1")
+        cluster.advance(1)
+        table = self.odd.agent.server.store.tables.virtual_ips
+        (first, one), (second, other) = table.rows.items()
+        table.put(first, replace(one, ip=other.ip))
+        table.put(second, replace(other, ip=one.ip))
+        self.assertEqual(self.odd.ask("GET", "/v1/snapshot?stale").status, 200)
+
+    def verify(self):
+        return invoke("doctor", "-verify-state", agent=Connected(self.client))
+
+    def addresses(self):
+        return {server.agent.server.store.virtual_ips.of_service("orders") for server in self.cluster.servers}
+
+    def repair(self, chosen, differing):
+        if not chosen.leads:
+            words = ("operator", "raft", "transfer-leader", f"-id={chosen.node_id}")
+            self.assertEqual(invoke(*words, agent=Connected(self.client)).status, 0)
+        self.assertEqual(self.client.ask("GET", "/v1/snapshot").status, 200)
+        for server in differing:
+            self.assertEqual(invoke("leave", agent=Connected(server)).status, 0)
+            self.cluster.until(lambda server=server: not server.is_up)
+            server.rebuild(server.node_id)
+            server.start()
+            self.cluster.until(lambda server=server: server.agent.server.consensus.has_vote)
+
+    def test_found(self):
+        outcome = self.verify()
+        self.assertEqual(outcome.status, 2)
+        self.assertIn(b"1. The table service-virtual-ips of server3", outcome.out)
+
+    def test_majority(self):
+        self.repair(self.cluster["server1"], [self.odd])
+        self.assertEqual((self.verify().status, self.addresses()), (0, {"240.0.0.1"}))
+
+    def test_minority(self):
+        self.repair(self.odd, self.cluster.servers[:2])
+        self.assertEqual((self.verify().status, self.addresses()), (0, {"240.0.0.2"}))
