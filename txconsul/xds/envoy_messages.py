@@ -63,8 +63,10 @@ Thresholds: 2 max_connections UInt32Value, 3 max_pending_requests UInt32Value, 4
 OutlierDetection: 1 consecutive_5xx UInt32Value, 2 interval Duration, 3 base_ejection_time Duration,
     4 max_ejection_percent UInt32Value, 5 enforcing_consecutive_5xx UInt32Value,
     10 consecutive_gateway_failure UInt32Value, 11 enforcing_consecutive_gateway_failure UInt32Value
-HttpProtocolOptions = envoy.extensions.upstreams.http.v3.HttpProtocolOptions: 3 explicit_http_config ExplicitHttpConfig
-ExplicitHttpConfig: 2 http2_protocol_options Http2ProtocolOptions
+HttpProtocolOptions = envoy.extensions.upstreams.http.v3.HttpProtocolOptions:
+    1 common_http_protocol_options HttpOptions, 3 explicit_http_config ExplicitHttpConfig
+ExplicitHttpConfig: 1 http_protocol_options Http1ProtocolOptions, 2 http2_protocol_options Http2ProtocolOptions
+Http1ProtocolOptions
 Http2ProtocolOptions
 
 ClusterLoadAssignment = envoy.config.endpoint.v3.ClusterLoadAssignment: 1 cluster_name, 2 endpoints LocalityLbEndpoints*
@@ -96,7 +98,7 @@ HttpConnectionManager = envoy.extensions.filters.network.http_connection_manager
     29 max_request_headers_kb UInt32Value, 30 normalize_path BoolValue, 33 merge_slashes bool,
     35 common_http_protocol_options HttpOptions, 45 path_with_escaped_slashes_action EscapedSlashes
 HttpFilter: 1 name, 4 typed_config Any
-HttpOptions: 5 headers_with_underscores_action Underscores
+HttpOptions: 3 max_connection_duration Duration, 5 headers_with_underscores_action Underscores
 Rds: 1 config_source ConfigSource, 2 route_config_name
 CertDetails: 1 subject BoolValue, 3 cert bool, 4 dns bool, 5 uri bool, 6 chain bool
 UpgradeConfig: 1 upgrade_type

@@ -6,7 +6,8 @@ from typing import Any
 
 from tests import slow
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
-from txconsul.xds.envoy_protobuf import ENDPOINT, ROUTE
+from tests.xds.snapshots import found
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, ROUTE
 
 SUBSETS = {
     "v1": {"Filter": '"v1" in Service.Tags'},
@@ -106,6 +107,16 @@ class AtClientTests(MeshTestCase):
         self.write("service-resolver", "far", Redirect={"Service": "old", "Datacenter": "dc2"})
         self.sidecar("far")
         self.assertEqual(self.healthy(), {"v2.old": ["10.7.0.8"]})
+
+    def test_renewedConnections(self) -> None:
+        """HTTP connections to another datacenter are replaced if a mesh gateway has chosen their instance."""
+        self.prepare(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1")
+        self.write("service-resolver", "far", Redirect={"Service": "old", "Datacenter": "dc2"})
+        self.sidecar("far")
+        for mode, expected in (("none", []), ("remote", ["30s"])):
+            self.write("proxy-defaults", "global", Config={"protocol": "http"}, MeshGateway={"Mode": mode})
+            clusters = self.connect("web-sidecar-proxy")[0].has[CLUSTER]
+            self.assertEqual(found(clusters, "max_connection_duration"), expected)
 
 
 @slow

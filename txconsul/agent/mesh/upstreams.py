@@ -138,6 +138,7 @@ def _gateways(queries: Queries, datacenter: str, behind: Instances | None, last:
         missing_gateway=missing,
         use_wan=datacenter != queries.datacenter,
         lead_nowhere=behind is not None and not behind.has_healthy,
+        choose_instance=bool(last),
     )
 
 

@@ -18,6 +18,8 @@ from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import UpstreamSettings
 
 _CONNECT_SECONDS = 5
+#: How long new requests may use a connection through mesh gateways, whose instance may have become critical.
+_RENEWAL_SECONDS = 30
 _HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 #: Envoy's limits: the minimum number of choices for least_request, and the maximum ring size.
 _CHOICES_MIN, _RING_MAX = 2, 8_388_608
@@ -37,6 +39,7 @@ class Cluster(Record, frozen=True):
     @ivar keepalive: Envoy's C{TcpKeepalive}.
     @ivar is_target: whether it belongs to a discovery chain. Then unhealthy instances get no traffic, even if all are.
     @ivar stat_name: the name of such a cluster in metrics and access logs, if that differs.
+    @ivar renews_connections: whether HTTP connections are replaced regularly. Requests under way are completed.
     """
 
     name: str
@@ -49,6 +52,7 @@ class Cluster(Record, frozen=True):
     keepalive: dict[str, int] | None = None
     is_target: bool = False
     stat_name: str = ""
+    renews_connections: bool = False
 
 
 def add_cluster_with_instances(out: Output, cluster: Cluster, instances: Instances) -> Steps[None]:
@@ -85,8 +89,12 @@ def add_cluster(out: Output, cluster: Cluster, discovery: Message) -> None:
         message["circuit_breakers"] = {"thresholds": [cluster.limits]}
     if cluster.keepalive is not None:
         message["upstream_connection_options"] = {"tcp_keepalive": cluster.keepalive}
-    if cluster.protocol in ("http2", "grpc"):
-        options = typed("HttpProtocolOptions", explicit_http_config={"http2_protocol_options": {}})
+    if cluster.protocol in ("http2", "grpc") or (cluster.protocol == "http" and cluster.renews_connections):
+        version = "http_protocol_options" if cluster.protocol == "http" else "http2_protocol_options"
+        common = (
+            {"max_connection_duration": duration(_RENEWAL_SECONDS * SECOND)} if cluster.renews_connections else None
+        )
+        options = typed("HttpProtocolOptions", common_http_protocol_options=common, explicit_http_config={version: {}})
         message["typed_extension_protocol_options"] = {_HTTP_OPTIONS: options}
     out.add(CLUSTER, message | discovery)
 

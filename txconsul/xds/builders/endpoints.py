@@ -50,6 +50,7 @@ class Instances(Record, frozen=True):
     @ivar only_passing: whether those with a warning count as unhealthy.
     @ivar resolves_all_names: whether Envoy resolves all host names, not only that of one healthy instance.
     @ivar lead_nowhere: whether they are gateways with no healthy instance behind them. Then all count as unhealthy.
+    @ivar choose_instance: whether they are gateways that choose an instance for each connection, not each request.
     @ivar near: the proxy's locality, if the nearest healthy ones get all traffic.
     @ivar admin: the proxy's admin interface, if it connects without the mesh's TLS. Instances there are left out.
     @ivar missing_gateway: a datacenter on the way to them that is known to have no mesh gateway.
@@ -60,6 +61,7 @@ class Instances(Record, frozen=True):
     only_passing: bool = False
     resolves_all_names: bool = False
     lead_nowhere: bool = False
+    choose_instance: bool = False
     near: Locality | None = None
     admin: AdminAddress | None = None
     missing_gateway: str = ""

@@ -243,6 +243,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
                 outlier_detection=_ejection_limit(target, others) | outlier_detection(settings),
                 load_balancer=node.load_balancer,
                 is_target=upstream.upstream.destination_type != PREPARED_QUERY,
+                renews_connections=target.instances.choose_instance,
             )
             if target.peer is not None:
                 add_peer_roots(out, target.peer)
