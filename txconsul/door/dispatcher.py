@@ -190,6 +190,8 @@ class Door:
         stale = rule is _READ and request.options.allow_stale
         if stale and request.options.max_stale_duration and type(context) is not Relayed:
             return read_with_max_stale(self._route, self.context.clock, endpoint, request, context, retry)
+        if rule is _PRIMARY and endpoint.rule_of is not None and self.context.status.is_server:
+            rule = endpoint.rule_of(request, self._server)
         # A redirect must see the datacenter that a client agent's request names.
         if rule is _PRIMARY and (endpoint.redirect is None or self.context.status.is_server):
             if self.context.status.is_server:

@@ -203,6 +203,7 @@ class Declaration(Generic[Declared]):
 
     @ivar name: as in Consul's RPC, C{Group.Method}.
     @ivar redirect: see L{Redirect}.
+    @ivar rule_of: with L{Rule.PRIMARY}, if only some requests are for the primary: returns the rule of one.
     @ivar checks_token: whether the token is looked up first. Otherwise the method can be called without one, and with
         one that does not exist: agents and monitoring do so before they have a token.
     @ivar timer: the metric that measures how long a call takes; empty for none. Of reads, only long ones can have it.
@@ -216,6 +217,7 @@ class Declaration(Generic[Declared]):
     request: type[Declared]
     _: KW_ONLY
     redirect: Redirect[Declared] | None = None
+    rule_of: Callable[[Declared, ServerContext], Rule] | None = None
     checks_token: bool = True
     timer: str = ""
     cached_as: CachedType | None = None

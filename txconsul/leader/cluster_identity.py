@@ -41,6 +41,8 @@ class ClusterIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
     @ivar servers: the IDs in its Raft configuration.
     @ivar origin: see L{txconsul.state.origin}.
     @ivar descent: see L{txconsul.state.descent}.
+    @ivar shared_until: only in a datacenter without token replication: its primary has had each of its global tokens
+        that was created until this time, in ns since 1970.
     """
 
     acls: str = ""
@@ -49,6 +51,7 @@ class ClusterIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
     servers: tuple[str, ...] = ()
     origin: str = ""
     descent: tuple[str, ...] = ()
+    shared_until: int = 0
 
     def updated(self, seen: ClusterIdentity) -> ClusterIdentity:
         """This identity with newer facts of the same cluster."""
@@ -109,6 +112,12 @@ async def read_identity(ask: Ask, datacenter: str, token: str, *, is_primary: bo
         elif not any(text in result.getErrorMessage() for text in (ACLDisabled.text, ca.ConnectDisabled.text)):
             errors[name] = result.getErrorMessage()
     return SeenIdentity(identity, errors)
+
+
+def stored_identity(store: Store, key: str) -> ClusterIdentity:
+    """Return the identity with a key in the system metadata; an empty one if there is none."""
+    entry = store.tables.metadata.rows.get(key)
+    return ClusterIdentity() if entry is None else msgspec.json.decode(entry.value, type=ClusterIdentity)
 
 
 def own_identity(store: Store) -> ClusterIdentity:

@@ -82,9 +82,31 @@ def call_datacenter(server: ServerContext, method: Method[T, Result], request: T
     return call_method(server.ask, method, request, Context(token=token or server.acl.replication_token()))
 
 
-def is_anonymous(server: ServerContext, token: str = "") -> bool:
-    """Whether L{call_datacenter} uses the anonymous token. Its lists do not say whether something is hidden."""
-    return (token or server.acl.replication_token()) in ("", ANONYMOUS_SECRET)
+class RoundToken:
+    """
+    The token that L{call_datacenter} uses at the start of a round. It may be replaced or deleted during the query.
+
+    @ivar is_anonymous: the source takes it for the anonymous token, whose lists do not say whether something is hidden.
+    """
+
+    def __init__(self, server: ServerContext, token: str = "") -> None:
+        self._present = lambda: token or server.acl.replication_token()
+        self._secret = self._present()
+        stored = server.store.tables.acl.tokens.rows.get(self._secret)
+        self._is_local = stored is not None and stored.local
+        self.is_anonymous = self._is_local or self._secret in ("", ANONYMOUS_SECRET)
+
+    def is_replaced(self) -> bool:
+        """Return whether requests have another token now. Its permissions say nothing about an earlier list."""
+        return self._present() != self._secret
+
+    def explain(self, omission: str) -> str:
+        """Add the cause to the description of what a local token may not read."""
+        return (
+            f"the token is local, so other datacenters treat it as anonymous: {omission}"
+            if self._is_local
+            else omission
+        )
 
 
 async def may_read(
@@ -139,6 +161,13 @@ class ReplicationSource:
 
     async def before_applying(self, version: int) -> None:
         """Verify that all responses since L{before_query} were from the known cluster."""
+
+    def shared_until(self) -> int:
+        """Return the field C{shared_until} of the source's stored identity."""
+        return 0
+
+    async def store_shared_until(self, time: int) -> None:
+        """Raise that field, since the source has a token that was created at this time."""
 
     def started(self, job: Job) -> None:
         """A new leader starts a replication: give its job the time of the last success."""
@@ -406,7 +435,7 @@ class Replicator(Replication, Generic[Item]):
 
     async def copy(self, min_index: int) -> int:
         server, replicated_type = self._server, self._type
-        started_at = server.clock.seconds()
+        started_at, token = server.clock.seconds(), RoundToken(server)
         try:
             version = await self.source.before_query(min_index)
             response, present = await self._list(self._query_options(min_index))
@@ -416,9 +445,12 @@ class Replicator(Replication, Generic[Item]):
             raise TxconsulError(f"failed to retrieve remote {replicated_type.name}: {error}") from None
         self._records = len(response.value)
         unlisted, changed = await server.slices.run(self._differences(response.value, present))
-        gone = await self._without_unreadable(unlisted) if response.hidden or is_anonymous(server) else unlisted
+        gone = await self._without_unreadable(unlisted) if response.hidden or token.is_anonymous else unlisted
+        if gone and token.is_replaced():
+            self.index = 0
+            return await self.copy(0)
         self._adjust_pause(len(gone) + len(changed), server.clock.seconds() - started_at)
-        self.omission = _HIDDEN_ENTRIES if response.hidden or len(gone) < len(unlisted) else ""
+        self.omission = token.explain(_HIDDEN_ENTRIES) if response.hidden or len(gone) < len(unlisted) else ""
         changes = await replicated_type.changes(gone, changed)
         await self._verify_response(version, min_index, response.index, bool(changes))
         await self._carry_out(changes)

@@ -22,7 +22,7 @@ from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND
-from txconsul.leader.acl.replication import count_tokens_of_users
+from txconsul.leader.acl.replication import count_tokens_of_users, has_remaining_tokens
 from txconsul.leader.cluster_identity import (
     ClusterIdentity,
     SeenIdentity,
@@ -30,9 +30,10 @@ from txconsul.leader.cluster_identity import (
     is_same_cluster,
     own_identity,
     read_identity,
+    stored_identity,
     were_federated,
 )
-from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource
+from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource, Replicator
 from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
@@ -42,7 +43,14 @@ from txconsul.records.operator.replication_sources import PendingDeletions, Sour
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
-from txconsul.state.descent import IDENTITY_KEYS, PRIMARY_KEY, extends, primary_identity_key, stored_descent
+from txconsul.state.descent import (
+    IDENTITY_KEYS,
+    PRIMARY_KEY,
+    extends,
+    primary_identity_key,
+    stored_descent,
+    tokens_copied_until,
+)
 
 #: The prefix of the keys in the system metadata that have the times of the last successes.
 SUCCESS_KEYS = "txconsul-replicated/"
@@ -54,6 +62,8 @@ CHECK_SECONDS = 2.0
 COMPARE_SECONDS = 15.0
 #: Seconds within which a datacenter is expected to take over, after its last server has named another primary.
 PROMOTION_SECONDS = 30.0
+#: A C{shared_until} that includes all tokens.
+_ALL_TOKENS = 2**63 - 1
 #: The advice for a datacenter with a new primary, and for one that was its own primary.
 _COPY_ACTION = (
     "Copy what you need to the primary, and then run txconsul operator datacenter confirm-primary in this datacenter."
@@ -84,7 +94,8 @@ class VerifiedSource(ReplicationSource):
         self._agreement = agreement
         self._server = server
         self._is_primary = datacenter == server.primary
-        self.key = primary_identity_key(datacenter) if self._is_primary else f"{IDENTITY_KEYS}keys/{datacenter}"
+        self._keys = primary_identity_key(datacenter), f"{IDENTITY_KEYS}keys/{datacenter}"
+        self.key = self._keys[0 if self._is_primary else 1]
         self.replications: list[Replication] = []
         self.token = ""
         self.job = Job("replication_source", server.clock.seconds, datacenter)
@@ -131,14 +142,35 @@ class VerifiedSource(ReplicationSource):
     def _known(self) -> ClusterIdentity:
         """Return the identity of the cluster from which the data here is."""
         if not self._is_new_primary():
-            return self._stored()
+            return self._stored(self.key) if self._is_primary else self._source_of_keys()
         store, had_primary = self._server.store, self._is_first() or self._former_primary()
         descent = stored_descent(store, self._agreement.datacenter) if had_primary else ()
         return msgspec.structs.replace(own_identity(store), descent=descent)
 
-    def _stored(self) -> ClusterIdentity:
-        entry = self._server.store.tables.metadata.rows.get(self.key)
-        return ClusterIdentity() if entry is None else msgspec.json.decode(entry.value, type=ClusterIdentity)
+    def last_key(self) -> str:
+        """Return the key under which this datacenter was accepted last, as the primary or only as a source of keys."""
+        rows = self._server.store.tables.metadata.rows
+        return max(filter(rows.__contains__, self._keys), key=lambda key: rows[key].modify_index, default=self.key)
+
+    def _source_of_keys(self) -> ClusterIdentity:
+        """Return the identity of the cluster from which keys were copied last, in whichever role."""
+        last = self._stored(self.last_key())
+        return ClusterIdentity(servers=last.servers, origin=last.origin)
+
+    def _replaces_source_of_keys(self, seen: SeenIdentity) -> bool:
+        """Return whether a new primary may be another cluster than the one with its name from which keys are here."""
+        if not self._is_new_primary() or not self._key_replications():
+            return False
+        try:
+            return not is_same_cluster(self._source_of_keys(), seen)
+        except UnknownIdentity:
+            return True
+
+    def _key_replications(self) -> list[Replication]:
+        return [replication for replication in self.replications if not isinstance(replication, Replicator)]
+
+    def _stored(self, key: str) -> ClusterIdentity:
+        return stored_identity(self._server.store, key)
 
     async def _read(self) -> SeenIdentity:
         token = self._server.acl.replication_token() or self.token
@@ -164,9 +196,11 @@ class VerifiedSource(ReplicationSource):
         return other if is_unrelated else msgspec.structs.replace(other, descent=own.descent)
 
     async def _is_known(self, seen: SeenIdentity) -> bool:
+        if self._replaces_source_of_keys(seen):
+            return False
         if self._is_new_primary() and (is_newer := self._is_newer(seen)) is not None:
             return is_newer
-        is_same = is_same_cluster(self._stored(), seen)
+        is_same = is_same_cluster(self._stored(self.key) if self._is_primary else self._known(), seen)
         if is_same is not None:
             return is_same
         # Without an origin, ACLs and a mesh, only the data show whether new servers have the old state.
@@ -211,11 +245,15 @@ class VerifiedSource(ReplicationSource):
         last ones, so any doubt counts as a loss.
         """
         server, diverged_at = self._server, self._diverged_at(other)
-        losses = [await replication.loss(diverged_at) for replication in self.replications]
-        if self._is_first() and server.token_resolver is not None and not server.acl.replicates_tokens:
+        is_newer = self._is_new_primary() and extends(
+            other.descent, self._known().descent
+        )  # then only keys are in doubt
+        compared = self._key_replications() if is_newer else self.replications
+        losses = [await replication.loss(diverged_at) for replication in compared]
+        if self._is_first() and not is_newer and server.token_resolver is not None and not server.acl.replicates_tokens:
             # They stay in the state, but only those of the primary are valid then.
             losses.append(ReplicationLoss("ACL tokens", await server.slices.run(count_tokens_of_users(server.store))))
-        if self._replaces_used_roots(other):
+        if not is_newer and self._replaces_used_roots(other):
             losses.append(ReplicationLoss("root certificates", len(self._known().roots)))
         losses = [loss for loss in losses if loss.records]
         counts = [f"{'up to ' if loss.error else ''}{loss.records} of its {loss.subject}" for loss in losses]
@@ -294,14 +332,42 @@ class VerifiedSource(ReplicationSource):
         if reason is not None:
             reason.trap(TxconsulError)  # the replications report the same error
 
-    async def _remember(self, identity: ClusterIdentity) -> None:
-        """Store the identity of the source. A datacenter that was its own primary becomes a secondary by that."""
+    async def _remember(self, identity: ClusterIdentity, gives_up_tokens: bool = False) -> None:
+        """
+        Store the identity of the source. A datacenter that was its own primary becomes a secondary by that.
+
+        @param gives_up_tokens: an operator has confirmed the loss of this datacenter's tokens.
+        """
         if is_first := self._is_first():
             self._agreement.check_role()
-        if self._is_new_primary() or identity != self._known():
+        if self._is_primary and has_remaining_tokens(self._server):
+            until = _ALL_TOKENS if gives_up_tokens else self._shared_with(identity)
+        else:
+            until = 0
+        identity = msgspec.structs.replace(identity, shared_until=until)
+        if self._is_new_primary() or identity != self._stored(self.key) or self.last_key() != self.key:
             await _write(self._server, self.key, msgspec.json.encode(identity).decode())
         if is_first or self._former_primary():
             await self._agreement.store_primary()
+
+    def _shared_with(self, other: ClusterIdentity) -> int:
+        """Return C{shared_until} for a primary. A token has reached it only if each promotion since has had it."""
+        own, last = self._known().descent, self._agreement.stored_identity()
+        until = _ALL_TOKENS if self._is_first() else last.shared_until
+        if extends(other.descent, own):
+            return min(until, *map(tokens_copied_until, other.descent[len(own) :]))
+        return until if other.acls == last.acls and not self._is_new_primary() else 0
+
+    def shared_until(self) -> int:
+        return self._stored(self.key).shared_until
+
+    async def store_shared_until(self, time: int) -> None:
+        async def store() -> None:
+            if not self._is_new_primary() and time > self.shared_until():
+                identity = msgspec.structs.replace(self._stored(self.key), shared_until=time)
+                await _write(self._server, self.key, msgspec.json.encode(identity).decode())
+
+        await self._writing.run(store)
 
     def _remedy(self) -> str:
         option = "" if self._is_primary else f" -source={self.datacenter}"
@@ -348,8 +414,9 @@ class VerifiedSource(ReplicationSource):
             except TxconsulError as error:
                 deletions.append(PendingDeletions(subject=replication.subject, error=str(error)))
         own_losses = (await self._describe_losses(seen.identity) or "nothing") if self._is_first() else ""
+        counts_tokens = self._is_first() and not extends(seen.identity.descent, known.descent)
         if not dry_run:
-            await self._writing.run(self._remember, identity)
+            await self._writing.run(self._remember, identity, counts_tokens)
             self._log.warn("An operator has confirmed the new cluster of datacenter={name}", name=self.datacenter)
             self._resume()
         return SourceConfirmation(
@@ -462,11 +529,11 @@ class ReplicationSources(Service):
         """
         Delete their identities, so that a source that is configured again counts as new. This waits until all
         servers have the same primary, since a leader with the former setting still needs that identity. That of
-        the present primary stays until another is accepted.
+        the present primary stays until another is accepted, and that of a source until it is accepted in its new role.
 
         @return: whether there were any.
         """
-        server, present = self._server, {source.key for source in self._sources.values()}
+        server, present = self._server, {key for one in self._sources.values() for key in (one.key, one.last_key())}
         present.update(map(primary_identity_key, (self._agreement.stored(), self._agreement.primary)))
         former = [key for key in server.store.tables.metadata.rows if key.startswith(IDENTITY_KEYS)]
         former = [key for key in former if key not in present]

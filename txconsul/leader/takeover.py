@@ -26,7 +26,7 @@ from txconsul.door.server_context import RaftAccess
 from txconsul.door.term import CurrentTerm
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
-from txconsul.leader.cluster_identity import ClusterIdentity
+from txconsul.leader.cluster_identity import ClusterIdentity, stored_identity
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
@@ -108,6 +108,10 @@ class PrimaryAgreement:
         """The primary datacenter in the state; empty if there is none."""
         entry = self._store.tables.metadata.rows.get(PRIMARY_KEY)
         return "" if entry is None else entry.value
+
+    def stored_identity(self) -> ClusterIdentity:
+        """Return the identity of the primary datacenter in the state."""
+        return stored_identity(self._store, primary_identity_key(self.stored()))
 
     def is_changing(self) -> bool:
         """Whether this server gives its datacenter another role than the state does."""

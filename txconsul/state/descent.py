@@ -32,6 +32,17 @@ def primary_identity_key(datacenter: str) -> str:
     return f"{IDENTITY_KEYS}primary/{datacenter}"
 
 
+def promotion_id(random: str, newest_token: int) -> str:
+    """Return the ID of a promotion. @param newest_token: see L{tokens_copied_until}."""
+    return f"{random}@{newest_token}"
+
+
+def tokens_copied_until(id: str) -> int:
+    """Return when the newest token was created that a promoted datacenter had replicated, in ns; 0 if unknown."""
+    time = id.partition("@")[2]
+    return int(time) if time.isdecimal() else 0
+
+
 def stored_descent(store: Store, datacenter: str) -> Descent:
     """Return the descent of a datacenter's state; empty if it is unknown."""
     rows, origin = store.tables.metadata.rows, stored_origin(store)

@@ -32,10 +32,16 @@ from txconsul.endpoints.operator.promotion_rules import (
 )
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND
+from txconsul.leader.acl.replication import has_remaining_tokens
 from txconsul.leader.takeover import possible_voters
 from txconsul.records.acl.builtin_policies import MANAGEMENT
 from txconsul.records.acl.objects import ACLToken
-from txconsul.records.acl.requests import ACLAuthMethodListRequest, ACLBindingRuleListRequest, ACLTokenListRequest
+from txconsul.records.acl.requests import (
+    HIDDEN,
+    ACLAuthMethodListRequest,
+    ACLBindingRuleListRequest,
+    ACLTokenListRequest,
+)
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.operator.jobs import JobStatus
@@ -148,7 +154,9 @@ class PromotionChecker:
                 f"{self._datacenter} does not follow {primary} yet. To keep it a primary, remove primary_datacenter"
             )
         if authorizer is None:
-            return assess_without_token(self._datacenter, primary, server.acl.replicates_tokens)
+            return assess_without_token(
+                self._datacenter, primary, server.acl.replicates_tokens, has_remaining_tokens(server)
+            )
         responds = await self._primary_responds(server)
         jobs = self._jobs()
         paused = any((job.name, job.subject) == ("replication_source", primary) and job.failing_since for job in jobs)
@@ -230,6 +238,7 @@ class PromotionChecker:
             replicates_tokens=server.acl.replicates_tokens,
             has_management_token=_has_management_token(server),
             has_initial_token=bool(self._configuration.acl.tokens.get("initial_management")),
+            has_remaining_tokens=has_remaining_tokens(server),
             in_primary=in_primary,
         )
 
@@ -268,7 +277,22 @@ async def _only_in_primary(server: ServerContext) -> PrimaryACLs:
         missing_tokens=await server.slices.run(_count_missing(server, tokens)),
         auth_methods=names,
         binding_rules=sum(rule.auth_method.lower() in lost for rule in rules),
+        extra_tokens=await server.slices.run(_extra_tokens(server, tokens)),
     )
+
+
+def _extra_tokens(server: ServerContext, tokens: Sequence[ACLToken]) -> Steps[list[str]]:
+    """Return the accessor IDs of the global tokens here that are not listed, by their secrets if those are shown."""
+    listed: set[str] = set()
+    for some in in_steps(tokens):
+        listed.update(token.accessor_id if token.secret_id == HIDDEN else token.secret_id for token in some)
+        yield
+    extra: list[str] = []
+    for some in in_steps(server.store.tables.acl.global_tokens()):
+        unlisted = [token for token in some if listed.isdisjoint((token.secret_id, token.accessor_id))]
+        extra += [token.accessor_id for token in unlisted if not has_expired(token, server.leader)]
+        yield
+    return extra
 
 
 def _count_missing(server: ServerContext, tokens: Sequence[ACLToken]) -> Steps[int]:

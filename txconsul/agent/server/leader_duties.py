@@ -21,7 +21,7 @@ from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import ACLInitialization
 from txconsul.leader.acl.policy_warnings import PolicyWarnings
-from txconsul.leader.acl.replication import ACLReplication
+from txconsul.leader.acl.replication import ACLReplication, RemainingTokens, newest_replicated_token
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.catalog.reconcile import Reconcile
 from txconsul.leader.catalog.unseen_agents import UnseenAgents
@@ -53,6 +53,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.serf.server_members import ServerParts
+from txconsul.state.descent import promotion_id
 
 
 class LeaderDuties(ReportingMultiService):
@@ -192,7 +193,8 @@ class LeaderDuties(ReportingMultiService):
         return [replicator.status for replicator in self._key_replicators]
 
     async def _prepare_takeover(self, agreement: PrimaryAgreement) -> None:
-        await agreement.store_promotion(self._environment.new_id())
+        newest_token = newest_replicated_token(self._server, agreement.stored_identity())
+        await agreement.store_promotion(promotion_id(self._environment.new_id(), newest_token))
         if self._settings.access:
             await self._acl_initialization.close_bootstrap()
 
@@ -220,3 +222,5 @@ class LeaderDuties(ReportingMultiService):
         yield PolicyWarnings(server, default=settings.access == "allow")
         if self._acl_replication is not None:
             yield self._takeover.after(self._acl_replication)
+            if not server.acl.replicates_tokens:
+                yield self._takeover.after(RemainingTokens(server, self.sources.of(settings.primary)))

@@ -1,7 +1,8 @@
 """
 ConfigEntry: config entries, which apply to a whole cluster.
 
-They are written in the primary datacenter, whichever a request names. Only C{exported-services} must name it.
+They are written in the primary datacenter, whichever a request names. Only C{exported-services} belongs to one
+datacenter. A secondary can only withdraw the exports that it has from its time as the primary.
 
 Source: Consul's documentation of the configuration HTTP API.
 """
@@ -24,6 +25,7 @@ from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_c
 from txconsul.endpoints.mesh.required_release import for_older_agent, gateway_entries, require_upgraded_servers
 from txconsul.endpoints.unapplied_writes import proposed_entries
 from txconsul.errors import InvalidRequest, PermissionDenied
+from txconsul.language.go.quote import quote
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.config_entry.api_gateway import BoundAPIGatewayConfigEntry
@@ -56,6 +58,8 @@ if TYPE_CHECKING:
 #: Only the API gateway controller writes these.
 ONLY_CONTROLLERS = "bound-api-gateway"
 
+_NO_NEW_EXPORTS = "exported-services writes must not target secondary datacenters"
+
 #: The permissions for entries that do not depend on a name.
 _UNNAMED = ("mesh", "operator")
 
@@ -69,19 +73,45 @@ _FIRST_KINDS = (
 # ---- writing ----
 
 
-def _refuse_exports_of_secondary(request: ConfigEntryRequest, server: ServerContext) -> ConfigEntryRequest:
-    """
-    Refuse a change of C{exported-services} that is not addressed to the primary datacenter. That entry is not
-    replicated, so the change would silently apply to the primary's peers. This is a redirect.
-    """
+def _rule_of(request: ConfigEntryRequest, server: ServerContext) -> Rule:
+    """Return where a change runs. C{exported-services} is not replicated, so it goes to the named datacenter."""
     local = server.status.datacenter
-    primary = server.primary or local
-    if isinstance(request.entry, ExportedServicesConfigEntry) and (request.datacenter or local) != primary:
+    is_for_secondary = (request.datacenter or local) != (server.primary or local)
+    return Rule.WRITE if is_for_secondary and isinstance(request.entry, ExportedServicesConfigEntry) else Rule.PRIMARY
+
+
+def _address_exports(request: ConfigEntryRequest, server: ServerContext) -> ConfigEntryRequest:
+    """
+    Give a change of a secondary's exports that datacenter's name. The door removes the name of a primary, so the leader
+    recognizes such a change by it. This is a redirect.
+
+    @raise InvalidRequest: this secondary has no exports. Only a former primary has some.
+    """
+    local, primary = server.status.datacenter, server.primary
+    if _rule_of(request, server) is Rule.PRIMARY or request.datacenter not in ("", local):
+        return request
+    if server.status.is_leader and server.store.config_entries.get(request.entry.KIND, "default") is None:
         raise InvalidRequest(
-            "exported-services writes must not target secondary datacenters."
+            f"{_NO_NEW_EXPORTS}."
             f" To change the exports of the primary datacenter, name it with ?dc={primary} or -datacenter={primary}"
         )
-    return request
+    return request if request.datacenter else replace(request, datacenter=local)
+
+
+def _refuse_new_exports(store: Store, entry: ExportedServicesConfigEntry, earlier: ConfigEntry | None) -> None:
+    """Refuse a secondary's entry if it gives a consumer a service that the earlier entry does not."""
+    services = earlier.services if isinstance(earlier, ExportedServicesConfigEntry) else None
+    exported = {(service.name, consumer) for service in services or () for consumer in service.consumers or ()}
+    covered = set(store.catalog.typical_names()) if any(name == "*" for name, _ in exported) else set()
+    for service in entry.services or ():
+        for consumer in service.consumers or ():
+            if (service.name, consumer) not in exported and not (
+                service.name in covered and ("*", consumer) in exported
+            ):
+                raise InvalidRequest(
+                    f"{_NO_NEW_EXPORTS}, except to remove exports. This one adds {quote(service.name)}"
+                    f" for {quote(consumer.peer_name)}"
+                )
 
 
 @write(
@@ -90,7 +120,8 @@ def _refuse_exports_of_secondary(request: ConfigEntryRequest, server: ServerCont
     Command.CONFIG_ENTRY,
     after=lambda request, result, leader: result is not False,
     rule=Rule.PRIMARY,
-    redirect=_refuse_exports_of_secondary,
+    redirect=_address_exports,
+    rule_of=_rule_of,
     timer="config_entry.apply",
 )
 def apply(
@@ -99,7 +130,7 @@ def apply(
     """Write an entry. Returns false if C{?cas} prevented that. An entry that is there already is not written again."""
     from txconsul.endpoints.mesh.unused_fields import log_unused_fields  # loaded by servers at their start
 
-    entry = yield from _entry_to_store(store, request.entry, authorizer, leader)
+    entry = yield from _entry_to_store(store, request, authorizer, leader)
     if entry is None:
         return NoCommit(True)
     log_unused_fields(request.entry)
@@ -108,12 +139,12 @@ def apply(
 
 
 def _entry_to_store(
-    store: Store, entry: ConfigEntry, authorizer: Authorizer, leader: LeaderContext
+    store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> Steps[ConfigEntry | None]:
     """Normalize, validate and authorize an entry. Returns None if it is stored already."""
     from txconsul.connect.envoy_validation import validate_entry  # loaded by servers at their start
 
-    entry = entry.normalize()
+    entry = request.entry.normalize()
     yield
     yield from entry.validate_in_steps()
     _require_write(entry, authorizer)
@@ -126,6 +157,8 @@ def _entry_to_store(
     customizations = of_entry(entry)
     for earlier in (existing, *proposed_entries(leader, entry)):
         require_for_changes(authorizer, customizations, [of_entry(earlier)])
+        if request.datacenter and isinstance(entry, ExportedServicesConfigEntry):  # see _address_exports
+            _refuse_new_exports(store, entry, earlier)
     if existing is not None:
         indexes = {"create_index": existing.create_index, "modify_index": existing.modify_index}
         if replace(entry, **indexes) == existing:
@@ -161,7 +194,8 @@ def _delete_response(request: ConfigEntryRequest, result: object, leader: Leader
     Command.CONFIG_ENTRY,
     after=_delete_response,
     rule=Rule.PRIMARY,
-    redirect=_refuse_exports_of_secondary,
+    redirect=_address_exports,
+    rule_of=_rule_of,
 )
 def delete(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
@@ -178,12 +212,12 @@ def delete(
     return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=type(entry)(**kept))
 
 
-@server("ConfigEntry.Validate", ConfigEntryRequest, Rule.PRIMARY, redirect=_refuse_exports_of_secondary)
+@server("ConfigEntry.Validate", ConfigEntryRequest, Rule.PRIMARY, redirect=_address_exports, rule_of=_rule_of)
 def validate(server: ServerContext, request: ConfigEntryRequest, authorizer: Authorizer) -> str | Deferred[str]:
     """
     Refuse what L{apply} or L{delete} would refuse now, without changing anything. Consul has no such method.
 
-    @return: the primary datacenter. Check-and-set needs its indexes: those of the copies in others differ.
+    @return: the datacenter that would write it. Check-and-set needs its indexes: those of the copies in others differ.
     """
     return server.slices.result(_validate_in_steps(server, request, authorizer))
 
@@ -193,7 +227,7 @@ def _validate_in_steps(server: ServerContext, request: ConfigEntryRequest, autho
     if request.op == "delete":
         if not isinstance(delete(store, request, authorizer, server.leader), NoCommit):
             store.config_entries.check(request.entry.normalize(), deleted=True)
-    elif entry := (yield from _entry_to_store(store, request.entry, authorizer, server.leader)):
+    elif entry := (yield from _entry_to_store(store, request, authorizer, server.leader)):
         store.config_entries.check(entry, deleted=False)
     return server.status.datacenter
 

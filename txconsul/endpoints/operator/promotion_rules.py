@@ -18,16 +18,18 @@ _GET_MANAGEMENT_TOKEN = "Set acl.tokens.initial_management at the servers here w
 
 class PrimaryACLs(NamedTuple):
     """
-    What only the primary datacenter has.
+    How the ACLs of the primary datacenter differ.
 
     @ivar missing_tokens: the number of its global tokens that are not replicated.
     @ivar auth_methods: the names of those that the secondary lacks.
     @ivar binding_rules: the number of rules of these methods.
+    @ivar extra_tokens: the accessor IDs of the secondary's global tokens that the primary lacks.
     """
 
     missing_tokens: int
     auth_methods: Sequence[str]
     binding_rules: int
+    extra_tokens: Sequence[str]
 
 
 class SecondaryACLs(NamedTuple):
@@ -36,12 +38,14 @@ class SecondaryACLs(NamedTuple):
 
     @ivar has_management_token: one that has not expired is stored there.
     @ivar has_initial_token: the server has C{acl.tokens.initial_management}.
+    @ivar has_remaining_tokens: it has global tokens without token replication, as a former primary does.
     @ivar in_primary: None if the primary did not list its ACLs.
     """
 
     replicates_tokens: bool
     has_management_token: bool
     has_initial_token: bool
+    has_remaining_tokens: bool
     in_primary: PrimaryACLs | None
 
 
@@ -110,8 +114,10 @@ def assess_promotion(facts: PromotionFacts) -> PromotionCheck:
     )
 
 
-def assess_without_token(datacenter: str, primary: str, replicates_tokens: bool) -> PromotionCheck:
-    """What needs no permission, since C{/v1/acl/replication} shows it too."""
+def assess_without_token(
+    datacenter: str, primary: str, replicates_tokens: bool, has_remaining_tokens: bool
+) -> PromotionCheck:
+    """What needs no permission: C{/v1/acl/replication} and earlier changes of the primary show it too."""
     if replicates_tokens:
         text = f"The token cannot be checked. Run txconsul operator doctor, or use a token that {datacenter} has."
         findings = [_finding(BLOCKER, "unchecked-token", text)]
@@ -120,7 +126,7 @@ def assess_without_token(datacenter: str, primary: str, replicates_tokens: bool)
         findings = [
             _finding(BLOCKER, "unchecked-token", text),
             _no_management_token(datacenter),
-            _tokens_not_replicated(primary, "All global tokens"),
+            *_check_uncompared_tokens(datacenter, primary, has_remaining_tokens),
         ]
     facts = PromotionFacts(datacenter=datacenter, primary=primary, now=0, primary_responds=False, servers={})
     return PromotionCheck(
@@ -186,6 +192,16 @@ def _tokens_not_replicated(primary: str, tokens: str) -> PromotionFinding:
     return _finding(LOSS, "unreplicated-tokens", text + _ENABLE_TOKEN_REPLICATION.format(primary))
 
 
+def _check_uncompared_tokens(datacenter: str, primary: str, has_remaining_tokens: bool) -> Iterator[PromotionFinding]:
+    yield _tokens_not_replicated(primary, "The newer global tokens" if has_remaining_tokens else "All global tokens")
+    if has_remaining_tokens:
+        text = (
+            f"The earlier global tokens of {datacenter} would work again, and deletions may be missing: {primary} did "
+            "not list its tokens. Review them after the promotion."
+        )
+        yield _finding(LOSS, "missing-deletions", text)
+
+
 def _check_tokens(facts: PromotionFacts) -> Iterator[PromotionFinding]:
     acls = facts.acls
     if acls is None:
@@ -197,9 +213,18 @@ def _check_tokens(facts: PromotionFacts) -> Iterator[PromotionFinding]:
         yield _no_management_token(facts.datacenter, f"Start or restore {facts.primary}, so that one is replicated.")
     elif not acls.has_management_token:
         yield _no_management_token(facts.datacenter)
-    missing = 0 if acls.in_primary is None else acls.in_primary.missing_tokens
-    if not acls.replicates_tokens:
-        yield _tokens_not_replicated(facts.primary, _count(missing, "global token") if missing else "All global tokens")
+    if acls.in_primary is None:
+        if not acls.replicates_tokens:
+            yield from _check_uncompared_tokens(facts.datacenter, facts.primary, acls.has_remaining_tokens)
+        return
+    if extra := acls.in_primary.extra_tokens:
+        text = (
+            f"Deletions may be missing: {facts.datacenter} would accept {_count(len(extra), 'global token')} that "
+            f"{facts.primary} has deleted or never had: {join_names(extra)}. Review them after the promotion."
+        )
+        yield _finding(LOSS, "missing-deletions", text)
+    if (missing := acls.in_primary.missing_tokens) and not acls.replicates_tokens:
+        yield _tokens_not_replicated(facts.primary, _count(missing, "global token"))
     elif missing:
         text = f"{_count(missing, 'global token')} of {facts.primary} would be lost: not replicated yet."
         yield _finding(LOSS, "unreplicated-tokens", text)

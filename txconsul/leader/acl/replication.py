@@ -9,8 +9,9 @@ Source: Consul's documentation of ACL replication.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from dataclasses import replace as replace_kind
 from functools import partial
 from math import inf
 from operator import attrgetter
@@ -30,6 +31,7 @@ from txconsul.errors import TxconsulError, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.acl.initialization import INITIAL_DESCRIPTION
+from txconsul.leader.cluster_identity import ClusterIdentity, own_identity
 from txconsul.leader.replication import (
     Change,
     ReplicationPaused,
@@ -38,6 +40,7 @@ from txconsul.leader.replication import (
     Report,
     call_datacenter,
 )
+from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.requests import (
@@ -229,8 +232,8 @@ class _ReplicatedACLs(Generic[Item]):
 
     needs_token = True
 
-    def __init__(self, server: ServerContext, kind: _Kind[Item]) -> None:
-        self.name = f"ACL {kind.name}"
+    def __init__(self, server: ServerContext, kind: _Kind[Item], subject: str) -> None:
+        self.name = f"ACL {subject}"
         self.metric = f"acl-{kind.name}"
         self.list_remote = partial(kind.list_remote, server)
         self.key = kind.key
@@ -333,8 +336,11 @@ class _ACLReplicator(Replicator[Item]):
     It compares all of them in its first round, after an error, and whenever one side does not know its changes.
     """
 
-    def __init__(self, server: ServerContext, kind: _Kind[Item], source: ReplicationSource, report: Report) -> None:
-        super().__init__(server, _ReplicatedACLs(server, kind), source, report)
+    def __init__(
+        self, server: ServerContext, kind: _Kind[Item], source: ReplicationSource, report: Report, subject: str = ""
+    ) -> None:
+        """@param subject: for messages; by default the name of the kind."""
+        super().__init__(server, _ReplicatedACLs(server, kind, subject or kind.name), source, report)
         self._kind = kind
         #: Up to which the changes were compared: the primary's, and this server's.
         self._their_position: ChangePosition | None = None
@@ -376,6 +382,92 @@ class _ACLReplicator(Replicator[Item]):
         unlisted, changed = yield from super()._differences(listed, present)
         self._differing = [*map(self._kind.key, changed[: CHANGES_MAX + 1])]
         return unlisted, changed
+
+
+def has_remaining_tokens(server: ServerContext) -> bool:
+    """Return whether a secondary has global tokens without replicating them, as a former primary does."""
+    tokens = server.store.tables.acl.tokens.rows
+    return not server.acl.replicates_tokens and any(not token.local for token in tokens.values())
+
+
+def newest_replicated_token(server: ServerContext, primary: ClusterIdentity) -> int:
+    """Return when the newest global token was created, if this datacenter has a full copy of the primary's; else 0."""
+    is_copy = (
+        server.acl.replicates_tokens and not primary.shared_until and own_identity(server.store).acls == primary.acls
+    )
+    times = [token.create_time for token in server.store.tables.acl.global_tokens()] if is_copy else []
+    return unpack_time(max(times)) if times else 0  # their bytes are in the order of the times
+
+
+def _is_version_of(ours: acl.ACLToken | None, theirs: acl.ACLToken) -> bool:
+    """Return whether two tokens with one accessor ID were created as one."""
+    return ours is not None and unpack_time(ours.create_time) == unpack_time(theirs.create_time)
+
+
+async def _read_remaining(server: ServerContext, ids: tuple[str, ...], options: QueryOptions) -> list[acl.ACLToken]:
+    """Read new versions of stored tokens. Their secrets are here, so C{acl:read} is enough."""
+    request = ACLTokenBatchGetRequest(datacenter=server.primary, accessor_ids=ids, options=options)
+    tokens = (await call_datacenter(server, token_methods.tokens, request)).value.tokens or ()
+    pairs = [(server.store.tables.acl.global_token(token.accessor_id), token) for token in tokens]
+    return [replace(theirs, secret_id=ours.secret_id) for ours, theirs in pairs if ours and _follows(ours, theirs)]
+
+
+def _follows(ours: acl.ACLToken | None, theirs: acl.ACLToken) -> bool:
+    """Return whether a remaining token is updated from a listed one. The anonymous one is: it cannot be deleted."""
+    return _is_version_of(ours, theirs) or (ours is not None and ours.accessor_id == ANONYMOUS)
+
+
+class RemainingTokens(_ACLReplicator[acl.ACLToken]):
+    """
+    While leading without token replication: change and delete the global tokens that are stored here as the primary
+    does, since a promotion makes them valid again. No token is added.
+
+    Those that the primary never had may be the last copies, and stay as they are. Replication copies all tokens that
+    exist at a moment. So if the primary has had one of them, it has had all that are older.
+    """
+
+    def __init__(self, server: ServerContext, source: ReplicationSource) -> None:
+        kind = replace_kind(_TOKENS, read_remote=_read_remaining)
+        super().__init__(server, kind, source, lambda index, error: None, "tokens that remain here")
+        self._shared_until = 0
+
+    def _gauges(self) -> Iterator[Gauge]:
+        return super()._gauges() if self.running else iter(())
+
+    def startService(self) -> None:
+        if has_remaining_tokens(self._server):
+            self._job.reset()
+            super().startService()
+        self.jobs = [self._job] if self.running else []
+
+    async def _list(self, options: QueryOptions) -> tuple[ReadResponse[Sequence[acl.ACLToken]], Sequence[acl.ACLToken]]:
+        if self._shared_until != self.source.shared_until():  # another promotion has changed it
+            self.index, options = 0, QueryOptions()
+        response, present = await super()._list(options)
+        await self.source.store_shared_until(await self._server.slices.run(self._newest_shared(response.value)))
+        self._shared_until = self.source.shared_until()
+        return response, present
+
+    def _newest_shared(self, listed: Sequence[acl.ACLToken]) -> Steps[int]:
+        newest, find = 0, self._server.store.tables.acl.global_token
+        for tokens in in_steps(listed):
+            shared = [token for token in tokens if _is_version_of(find(token.accessor_id), token)]
+            newest = max([newest, *[unpack_time(token.create_time) for token in shared]])
+            yield
+        return newest
+
+    def _differences(
+        self, listed: Sequence[acl.ACLToken], present: Sequence[acl.ACLToken]
+    ) -> Steps[tuple[list[acl.ACLToken], list[acl.ACLToken]]]:
+        shared: dict[str, acl.ACLToken] = {}
+        versions: list[acl.ACLToken] = []
+        for tokens in in_steps(present if self._shared_until else ()):  # old tokens of Consul have no time
+            shared |= {one.accessor_id: one for one in tokens if unpack_time(one.create_time) <= self._shared_until}
+            yield
+        for tokens in in_steps(listed):
+            versions += [token for token in tokens if _follows(shared.get(token.accessor_id), token)]
+            yield
+        return (yield from super()._differences(versions, [*shared.values()]))
 
 
 class ACLReplication(MultiService):

@@ -30,8 +30,8 @@ from txconsul.leader.replication import (
     Replication,
     ReplicationLoss,
     ReplicationSource,
+    RoundToken,
     call_datacenter,
-    is_anonymous,
     may_read,
 )
 from txconsul.metrics.jobs import Job
@@ -160,6 +160,7 @@ class KeyReplicator(Replication):
     async def copy(self, min_index: int) -> int:
         """Wait for a change of the source, then copy it. All keys are compared, which also undoes local changes."""
         server, settings = self._server, self._settings
+        token = RoundToken(server, settings.token)
         version = await self.source.before_query(min_index)
         if server.clock.seconds() >= self._check_at:
             runs_consul = await self._refuse_circle()
@@ -176,12 +177,14 @@ class KeyReplicator(Replication):
             self._mark_behind()
         self._keys = len(rows)
         gone, changed = await server.slices.run(differences(server.store, settings, rows))
-        if is_anonymous(server, settings.token):
+        if token.is_anonymous:
             hidden = hidden or not await self._may_read_all(gone)
+        if gone and token.is_replaced():
+            return await self.copy(0)
         self.omission = ""
         if hidden:
             gone = []  # keys that this token cannot read may still exist
-            self.omission = (
+            self.omission = token.explain(
                 f"the token may not read all keys below {quote(settings.prefix)}, so no key is deleted here. It needs"
                 f' key_prefix {quote(settings.prefix)} {{ policy = "read" }}'
             )

@@ -24,7 +24,7 @@ from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.mesh import config_entries, intentions
 from txconsul.endpoints.replicated_writes import NOT_REPLICATED, is_same_entry
 from txconsul.errors import InvalidRequest
-from txconsul.leader.replication import REQUESTS_AT_ONCE, Change, Replicator, call_datacenter, is_anonymous, may_read
+from txconsul.leader.replication import REQUESTS_AT_ONCE, Change, Replicator, RoundToken, call_datacenter, may_read
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
@@ -113,15 +113,15 @@ class ReplicatedConfigEntries:
 
 async def has_primary_intentions(server: ServerContext, replicator: Replicator[ConfigEntry]) -> bool:
     """Return whether the primary has converted its intentions from before Consul 1.9, and their entries are here."""
-    request = IntentionListRequest(datacenter=server.primary, legacy=True)
+    request, token = IntentionListRequest(datacenter=server.primary, legacy=True), RoundToken(server)
     response = await call_datacenter(server, intentions.list_, request)
     if response.value or response.hidden or replicator.omission or replicator.index < max(response.index, 1):
         return False
-    old = server.store.tables.old_intentions.all() if is_anonymous(server) else []
+    old = server.store.tables.old_intentions.all() if token.is_anonymous else []
     for start in range(0, len(old), REQUESTS_AT_ONCE):
         if not all(await ReplicatedConfigEntries(server).readable(old[start : start + REQUESTS_AT_ONCE])):
             return False
-    return True
+    return not token.is_replaced()
 
 
 def _upsert_request(entry: ConfigEntry) -> ConfigEntryRequest:
