@@ -45,6 +45,8 @@ class Network:
     @ivar servers: running servers, by id.
     @ivar paused_until: until when a server is paused and receives nothing.
     @ivar sent: called for each sent message: sender, receiver, message.
+    @ivar piece_seconds: the additional time that each piece of a snapshot takes.
+    @ivar silence_seconds: after so long, the receiver of a snapshot notices that its sender has crashed.
     """
 
     def __init__(self, clock: SimulatedClock, rng: Random, trace: Callable[[str], None]) -> None:
@@ -54,6 +56,7 @@ class Network:
         self.clock = clock
         self.sent: Callable[[str, str, Message], None] = lambda sender, to, message: None
         self.paused_until: Callable[[str], float] = lambda server: 0.0
+        self.piece_seconds = self.silence_seconds = 0.0
         self._rng = rng
         self._trace = trace
 
@@ -106,17 +109,23 @@ class Network:
         sending, receiving = self.servers.get(sender), self.servers.get(to)
         receiver: list[ISnapshotReceiver] = []
 
-        def fail() -> None:
+        def tell_receiver() -> None:
             if receiver and self.servers.get(to) is receiving:
                 receiver[0].lost()
+
+        def fail() -> None:
+            tell_receiver()
             if not done.called:
                 done.errback(ConnectionLost())
 
         def step() -> None:
             is_broken = (sender, to) in self.cuts or self._rng.random() < self.conditions.loss
-            if self.servers.get(sender) is not sending or cancelled:
-                if receiver and self.servers.get(to) is receiving:
-                    receiver[0].lost()
+            has_crashed = self.servers.get(sender) is not sending
+            if has_crashed and self.silence_seconds:
+                self.clock.callLater(self.silence_seconds, tell_receiver)
+                return
+            if has_crashed or cancelled:
+                tell_receiver()
                 return
             paused = max(self.paused_until(sender), self.paused_until(to))
             if paused > self.clock.now:
@@ -130,7 +139,7 @@ class Network:
             piece = data.read(_PIECE_BYTES)
             if piece:
                 receiver[0].write(piece)
-                self.clock.callLater(self._random_delay(), step)
+                self.clock.callLater(self._random_delay() + self.piece_seconds, step)
             else:
                 receiver[0].finished()
                 if not done.called:

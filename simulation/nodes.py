@@ -17,6 +17,7 @@ from twisted.python.failure import Failure
 from simulation.doctor.rules import DoctorRules
 from simulation.failure_report import Transcript, logged_failures
 from simulation.invariants import InvariantViolated
+from simulation.slow_snapshots import slow_snapshots
 from txconsul.errors import TxconsulError
 from txconsul.net.http.http1 import Response
 from txconsul.testing.memory_agent import Body, MemoryAgent
@@ -78,7 +79,7 @@ class NodesWorld:
         @param until: make no more changes after this time.
         @raise InvariantViolated: an invariant was violated.
         """
-        with logged_failures(self._failures.append):
+        with logged_failures(self._failures.append), slow_snapshots(self.seed):
             self.start()
             for _ in range(self._rng.randint(1, 5)):
                 if until is None or self.clock.now < until:
@@ -118,8 +119,8 @@ class NodesWorld:
                 token = self._request("PUT", "/v1/acl/token", {"Policies": [{"ID": policy.json()["ID"]}]})
                 self._tokens[name] = token.json()["SecretID"]
 
-    def _stop_agent(self, agent: MemoryAgent, *, may_leave: bool) -> None:
-        if may_leave and self._rng.random() < 0.3 and agent.agent is not None:
+    def _stop_agent(self, agent: MemoryAgent) -> None:
+        if self._rng.random() < 0.3 and agent.agent is not None:
             self._trace(f"{agent.node_name} leaves")
             agent.agent.leaving.leave()
             self.cluster.until(lambda: not agent.is_up)
@@ -150,12 +151,13 @@ class NodesWorld:
 
     def _replace_client(self) -> None:
         agent = self._rng.choice(self.cluster.clients)
-        self._stop_agent(agent, may_leave=True)
+        self._stop_agent(agent)
         if self._rng.random() < 0.3:
             self._restart_servers()
         self._pause()
         if self._rng.random() < 0.5:
             self._rebuild(agent)
+        # Gossip refuses the name of a running agent. The world `doctor` has that fault.
         taken = {other.node_name.lower() for other in self.cluster.clients if other is not agent}
         self._start(agent, self._rng.choice([name for name in self._names_for(agent) if name.lower() not in taken]))
 
@@ -163,7 +165,7 @@ class NodesWorld:
         """Two agents exchange their IDs. To the catalog, each node is renamed to the other one's name."""
         first, second = self.cluster.clients
         for agent in (first, second):
-            self._stop_agent(agent, may_leave=True)
+            self._stop_agent(agent)
         self._pause()
         first.node_id, second.node_id = second.node_id, first.node_id
         for agent in (first, second):
@@ -175,14 +177,13 @@ class NodesWorld:
         server = self._rng.choice(self.cluster.servers)
         is_rebuilt = self._rng.random() < 0.6
         archive = self._request("GET", "/v1/snapshot").body
-        self._stop_agent(server, may_leave=self.size > 1)
+        self._stop_agent(server)
         self._pause()
         if is_rebuilt:
             self._rebuild(server)
         self._start(server, self._rng.choice(self._names_for(server)))
         if is_rebuilt and self.size == 1:
-            self.cluster.until(lambda: server.leads)
-            self.cluster.advance(1)
+            self._pause()
             self._restore(archive)
         self._wait_until("servers_are_voters", self._group_difference)
 

@@ -22,9 +22,10 @@ from simulation.raft_full_disks import FullDisks
 from simulation.server import SimulatedServer
 from simulation.state_machine import ListMachine
 from txconsul.consensus import Consensus, SnapshotPolicy
-from txconsul.raft.messages import Message
+from txconsul.raft.messages import InstallSnapshot, Message
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
+from txconsul.rpc.raft.responder import SILENCE_SECONDS
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import SimulatedClock
 
@@ -32,6 +33,8 @@ from txconsul.testing.clock import SimulatedClock
 _HEALING_SECONDS = 10.0
 #: The interval between two checks of the servers.
 _CHECK_SECONDS = 0.05
+#: In every fourth world, each step of a snapshot takes so long. Writing, sending and loading then outlast an election.
+_SLOW_STEP_SECONDS = 0.2
 #: The ID of a server that founds another cluster.
 _FOUNDER = "z"
 
@@ -45,6 +48,8 @@ class RaftWorld:
     @ivar facts: the observations.
     @ivar transcript: what happened.
     @ivar servers: all servers by id; the last one is not in the initial group.
+    @ivar has_slow_snapshots: also, a crash closes no connection of a snapshot, as after a loss of power.
+    @ivar step_seconds: the duration of a step in writing or loading a snapshot.
     @ivar until: when the faults end.
     @ivar histories_checked: the number of lists, whose histories are checked as they grow.
     """
@@ -68,6 +73,10 @@ class RaftWorld:
         self.network = Network(self.clock, Random(f"network {seed}"), self.trace)
         self.network.sent = self._on_send
         self.network.paused_until = lambda id: 0.0 if id == _FOUNDER else self.servers[id].clock.paused_until
+        self.has_slow_snapshots = seed % 4 == 3
+        self.step_seconds = _SLOW_STEP_SECONDS if self.has_slow_snapshots else 0.001
+        if self.has_slow_snapshots:
+            self.network.piece_seconds, self.network.silence_seconds = _SLOW_STEP_SECONDS, SILENCE_SECONDS
         policy = SnapshotPolicy(
             threshold=rng.choice((10, 40, 1000)), interval=rng.choice((0.3, 1.0)), trailing=rng.choice((0, 5, 30))
         )
@@ -136,6 +145,8 @@ class RaftWorld:
     def _on_send(self, sender: str, to: str, message: Message) -> None:
         if sender != _FOUNDER:
             self.servers[sender].check_message(to, message)
+            if self.has_slow_snapshots and type(message) is InstallSnapshot:
+                self.faults.may_crash_soon(self.servers[sender])
 
     # ---- the run ----
 
@@ -231,6 +242,7 @@ class RaftWorld:
             return
         others = [id for id in self._members() if id != leader.id]
         voters = leader.consensus.core.members.voters
+        # A leader of two voters must step down without the other one.
         if len(voters) < 3 or not others or self.clock.now >= end:
             return
         cut = self._rng.choice(others)

@@ -71,6 +71,17 @@ class Faults(FaultInjection[SimulatedServer]):
             server.crash()
             self._world.restart_later(server)
 
+    def may_crash_soon(self, server: SimulatedServer) -> None:
+        """Perhaps crash a server that has begun to send a snapshot, before the last piece."""
+
+        def crash() -> None:
+            if server.up and not self._stopped:
+                server.crash()
+                self._world.restart_later(server)
+
+        if self._rng.random() < 0.2:
+            self._clock.callLater(self._rng.uniform(0.0, self._world.network.piece_seconds), crash)
+
     def _power_cut(self) -> None:
         for server in self._world.servers.values():
             if server.up:
@@ -179,7 +190,7 @@ class Faults(FaultInjection[SimulatedServer]):
         if leader is None or leader.consensus is None:
             return
         servers = leader.consensus.configuration.servers
-        if len(servers) > 2:
+        if len(servers) > 1:  # the last server cannot be removed
             id = self._rng.choice(servers).id
             self._world.trace(f"*> {leader.id} removes {id}")
             self._check_outcome(

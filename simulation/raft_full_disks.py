@@ -43,7 +43,7 @@ class FullDisks:
         world.trace(f"*> full disks at {'+'.join(server.id for server in full)}")
         self._check_serving(leader)
 
-        lost = len(voters) > 2 and rng.random() < 0.5
+        lost = len(voters) > 2 and rng.random() < 0.5  # the others must be a majority
         for server in [leader] if lost or rng.random() < 0.5 else voters:
             server.crash()
             if not lost:

@@ -174,7 +174,7 @@ class SimulatedServer(Observer):
             wall=lambda: pack_time(int(clock.seconds() * 1e9)),
             timing=self.timing,
             policy=self.policy,
-            slices=TimeSlicer(clock, 0.0, 0.001),
+            slices=TimeSlicer(clock, 0.0, world.step_seconds),
             vote_worker=_DelayedWorker(self),
         )
         consensus.observe(self)

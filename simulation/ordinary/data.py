@@ -6,10 +6,13 @@ import json
 import shutil
 from io import BytesIO
 
+from twisted.internet.defer import Deferred, DeferredList
+
 from simulation.ordinary.health import SOURCE, wait_for_group
+from simulation.ordinary.machine import OrdinaryMachine
 from simulation.ordinary.operator import OrdinaryOperator
 from simulation.ordinary.servers import shrink
-from simulation.ordinary.site import OWNER_KEY, OrdinaryDatacenter
+from simulation.ordinary.site import OWNER_KEY, OrdinaryDatacenter, SavedSnapshot
 from txconsul.cli.dispatch import dispatch
 
 #: So many values of this size fill more than a segment of the log, and make a snapshot due.
@@ -18,6 +21,10 @@ VALUES, VALUE_BYTES = 200, 6_000
 SNAPSHOT_SECONDS = 10.0
 #: The time that the operator gives a rotation.
 ROTATION_SECONDS = 30.0
+#: The time in which servers read their data, and elect a leader.
+ELECTION_SECONDS = 25.0
+#: The writes that a leader gets after it has lost its followers.
+UNCOMMITTED = 10
 
 
 def write_much(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
@@ -106,12 +113,17 @@ def put_back_copy(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
         shutil.rmtree(server.directory)
         (site.disks.root / "copies" / server.name).rename(server.directory)
     dc.release = release
-    operator.start_all(dc.servers)
+    operator.start_one_by_one(dc.servers)
 
 
 def restore_on_new_servers(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
-    """Switch off all servers of a datacenter, start new ones, and restore its snapshot."""
+    """Switch off all servers of a datacenter, start new ones, and restore a snapshot or the data of an old one."""
     site, saved, old, token = operator.site, operator.save(dc), dc.servers, dc.cluster.token
+    if operator.rng.random() < 0.3:
+        newest, path = operator.leader(dc), site.disks.root / "saved.snap"
+        operator.stop(dc, old, "SIGKILL")
+        _run_recover(operator, newest, f"-save={path}")
+        saved = SavedSnapshot(path.read_bytes(), dc.release)
     for server in old:
         site.discard(dc, server)
     operator.pause()
@@ -131,6 +143,13 @@ def _forget_in_wan(operator: OrdinaryOperator, dc: OrdinaryDatacenter, name: str
             operator.site.send(other, other.servers[0], "PUT", f"/v1/agent/force-leave/{name}.{dc.name}?wan&prune")
 
 
+def _run_recover(operator: OrdinaryOperator, server: OrdinaryMachine, flag: str) -> None:
+    """Run C{operator raft recover} for a stopped server."""
+    words, output = ["operator", "raft", "recover", f"-data-dir={server.directory}", flag], BytesIO()
+    status = dispatch(words, {}, BytesIO(), output, output, None)  # type: ignore[arg-type]  # it asks no agent
+    operator.site.require("no_repair_is_needed", status == 0, f"raft recover fails: {output.getvalue().decode()}")
+
+
 def recover_alone(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Let one server or a read replica continue alone, by C{operator raft recover}. The others return empty."""
     operator.grow(dc, 3)
@@ -139,26 +158,40 @@ def recover_alone(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     others = [server for server in dc.servers if server is not chosen]
     operator.stop(dc, [chosen, *others], "SIGKILL")
     chosen.configuration.pop("read_replica", None)
-    words, output = ["operator", "raft", "recover", f"-data-dir={chosen.directory}", "-alone"], BytesIO()
-    status = dispatch(words, {}, BytesIO(), output, output, None)  # type: ignore[arg-type]  # it asks no agent
-    operator.site.require("no_repair_is_needed", status == 0, f"raft recover fails: {output.getvalue().decode()}")
-    operator.start(chosen)
+    _run_recover(operator, chosen, "-alone")
+    # The manual says to wait for the chosen server. Only it can invite the others, and enough of them would bootstrap
+    # before they meet it. Otherwise an operator who does not wait must lose nothing either.
+    is_enough = any(1 < one.configuration.get("bootstrap_expect", 0) <= len(others) for one in others)
+    if must_wait := operator.is_secured or is_enough:
+        operator.start(chosen)
+        operator.site.insist(dc, "GET", OWNER_KEY)
     for server in others:
         operator.empty(dc, server)
     for server in others:  # each removal has deleted the open invitations
         server.invitation = operator.invite(dc, server=True)
-        operator.start(server)
+    operator.start_one_by_one(others if must_wait else [chosen, *others])
 
 
 def recover_with_peers_file(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
-    """Write C{peers.json} at all servers while they are stopped, for their new addresses."""
-    operator.stop(dc, dc.servers)
-    for server in dc.servers:
-        server.address = operator.site.new_address()
+    """Write C{peers.json} at all stopped servers, perhaps for new addresses. The leader's log may be the longest."""
+    site, leader = operator.site, operator.leader(dc)
+    if len(dc.servers) > 1 and operator.rng.random() < 0.7:
+        for server in dc.servers:
+            if server is not leader:
+                server.kill()
+        operator.trace(f"the followers are killed, while {leader} gets writes")
+        writes = [site.request(dc, leader, "PUT", f"/v1/kv/uncommitted/{number}") for number in range(UNCOMMITTED)]
+        site.memory.result(DeferredList(map(Deferred.fromCoroutine, writes)))
+    operator.stop(dc, [server for server in dc.servers if server.is_up])
+    for server in dc.servers if operator.rng.random() < 0.5 else ():
+        server.address = site.new_address()
     peers = [{"id": one.stored_id(), "address": f"{one.address}:8300", "non_voter": False} for one in dc.servers]
     for server in dc.servers:
         (server.directory / "raft" / "peers.json").write_text(json.dumps(peers))
-    operator.start_all(dc.servers)
+    if operator.rng.random() < 0.5:
+        operator.start_all(server for server in dc.servers if server is not leader)
+        site.advance(ELECTION_SECONDS)
+    operator.start_one_by_one(server for server in dc.servers if not server.is_up)
 
 
 def rotate_secrets(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:

@@ -39,7 +39,7 @@ def move_to_new_cluster(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> N
     operator.point_name(dc.dns_name, new)
     for server in operator.rng.sample(dc.servers, size):
         site.advance(NEARBY_SECONDS if len(dc.servers) == 1 else 0.0)
-        operator.stop(dc, [server], operator.rng.choice(("SIGTERM", "leave")) if len(dc.servers) > 2 else "SIGTERM")
+        operator.stop(dc, [server], operator.rng.choice(("SIGTERM", "leave")))
         site.discard(dc, server)
     operator.switch_off(dc.cluster)
 

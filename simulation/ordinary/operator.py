@@ -204,6 +204,13 @@ class OrdinaryOperator:
             self.start(machine)
             self.site.advance(self.rng.choice((0.0, 0.0, 2.0)))
 
+    def start_one_by_one(self, machines: Iterable[OrdinaryMachine]) -> None:
+        """Start agents in any order. The earlier ones may have elected a leader before the next one starts."""
+        machines = [*machines]
+        for machine in self.rng.sample(machines, len(machines)):
+            self.start(machine)
+            self.pause()
+
     def stop(self, dc: OrdinaryDatacenter, machines: Iterable[OrdinaryMachine], how: str = "SIGTERM") -> None:
         """Stop agents at the same time. @param how: C{SIGTERM}, C{SIGKILL} or C{leave}."""
         machines = [*machines]

@@ -26,6 +26,7 @@ def replace_one_by_one(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> No
     """Replace each running server by a new machine, which starts before or after the old one ends."""
     size = len(dc.servers)
     for old in operator.rng.sample(dc.servers, size):
+        # Two servers have no majority without one of them, and a single one has the only copy.
         if size < 3 or operator.rng.random() < 0.5:
             operator.grow(dc, size + 1)
         operator.retire(dc, old, _way_to_stop(operator, dc))
@@ -65,24 +66,29 @@ def empty_each_server(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> Non
 
 
 def use_read_replica(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
-    """Add a read replica, and restart or remove it. All voters may be replaced while it is stopped."""
+    """Add a read replica, restart it, and add another. While it is stopped, it may lose its data or all its voters."""
     replica = operator.add(dc, read_replica=True)
     operator.wait_until_well(dc.cluster)
     operator.stop(dc, [replica])
     if operator.rng.random() < 0.3:
         replace_one_by_one(operator, dc)
         operator.empty(dc, replica)
+    elif operator.rng.random() < 0.5:
+        shutil.rmtree(replica.directory / "raft")
     operator.pause()
     operator.start(replica)
     operator.wait_until_well(dc.cluster)
-    operator.retire(dc, replica)
+    second = operator.add(dc, read_replica=True)
+    operator.wait_until_well(dc.cluster)
+    for machine in (replica, second):
+        operator.retire(dc, machine)
 
 
 def change_role(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Restart one of four voters as a read replica, and then as a voter again."""
-    operator.grow(dc, 4)
+    operator.grow(dc, 4)  # with three, autopilot may keep its vote
     server = operator.rng.choice(dc.servers)
-    server.configuration.pop("bootstrap_expect", None)
+    server.configuration.pop("bootstrap_expect", None)  # a read replica may not have it
     for is_replica in (True, False):
         operator.stop(dc, [server])
         server.configuration["read_replica"] = is_replica
@@ -93,6 +99,7 @@ def change_role(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
 
 def rebuild_or_rename(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Let an agent return with a new ID, or in an open cluster with a new name."""
+    # The manual lets a server lose its data only beside a majority, and a secured agent's certificate has its name.
     machine = operator.rng.choice(dc.machines if len(dc.servers) > 2 else dc.clients)
     operator.stop(dc, [machine], operator.rng.choice(("leave", "SIGTERM")))
     operator.pause()
@@ -219,6 +226,7 @@ def move_data_directory(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> N
 
 def switch_one_off_for_weeks(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Switch off a client agent or one of three servers, while the others go on."""
+    # With fewer servers no majority would go on; switch_all_off_for_weeks has that.
     machine = operator.rng.choice(dc.machines if len(dc.servers) > 2 else dc.clients)
     operator.stop(dc, [machine])
     for _ in range(operator.rng.randint(1, 3)):

@@ -31,7 +31,9 @@ class OrdinaryStep(NamedTuple):
         return {*self.needs} <= {security, "federated" if len(setup.sizes) > 1 else "single"}
 
 
-#: By the names of their functions.
+#: By the names of their functions. A step needs an open cluster if it changes a node's name, copies files of another
+#: machine, or founds a cluster by its settings: a secured cluster admits such agents only by an invitation, as in
+#: C{restore_on_new_servers}. It needs a single datacenter if it gives up all servers: the other one would keep them.
 STEPS = {
     step.run.__name__: step
     for step in (
@@ -85,6 +87,6 @@ STEPS = {
         OrdinaryStep(slowness.give_up_during_restart),
         OrdinaryStep(slowness.restart_application, 0.5),
         OrdinaryStep(pauses.pause_client, 0.5),
-        OrdinaryStep(reboots.reboot_among_many, 0.25, needs=("open",)),
+        OrdinaryStep(reboots.reboot_among_many, 0.25, needs=("open",)),  # thirty agents with TLS take too long
     )
 }

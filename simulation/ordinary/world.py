@@ -30,6 +30,7 @@ from simulation.ordinary.site import CHECK_SECONDS, OrdinarySite
 from simulation.ordinary.steps import STEPS
 from simulation.ordinary.watched_threads import watched_threads
 from simulation.secured.deployment import TimeIsUp
+from simulation.slow_snapshots import slow_snapshots
 
 #: What a seed chooses from.
 SECURITIES = ("open", "acls", "secured")
@@ -94,6 +95,7 @@ class OrdinaryWorld:
         with (
             site.disks.mounted(),
             watched_threads(),
+            slow_snapshots(self.seed),
             logged_failures(site.failed),
             self._tracing_warnings(),
             suppress(TimeIsUp),

@@ -14,6 +14,7 @@ from twisted.python.failure import Failure
 from simulation.doctor.rules import DoctorRules
 from simulation.failure_report import Transcript, logged_failures
 from simulation.invariants import InvariantViolated
+from simulation.slow_snapshots import slow_snapshots
 from txconsul.net.http.http1 import Response
 from txconsul.records.raft.log import Suffrage
 from txconsul.testing.memory_agent import Body, MemoryAgent
@@ -83,7 +84,7 @@ class ZonesWorld:
         @param until: make no more changes after this time.
         @raise InvariantViolated: an invariant was violated.
         """
-        with logged_failures(self._failures.append):
+        with logged_failures(self._failures.append), slow_snapshots(self.seed):
             self.cluster.start()
             self._settle()
             self._archive = self._request("GET", "/v1/snapshot").body
@@ -108,10 +109,11 @@ class ZonesWorld:
         self.transcript.add(self.clock.now, f"*> {line}")
 
     def _working(self) -> list[MemoryAgent]:
-        """Without read replicas."""
+        """Without read replicas: they never vote, so their loss would change nothing that this world checks."""
         return [server for server in self._zones if server not in self._lost]
 
     def _can_lose(self, servers: list[MemoryAgent]) -> bool:
+        """Return whether a majority remains. Without one no vote can change; the world C{ordinary} recovers that."""
         remaining = [voter for voter in self._voters if voter not in servers and voter not in self._lost]
         return 2 * len(remaining) > len(self._voters)
 
@@ -144,6 +146,7 @@ class ZonesWorld:
                     self._watch(pause * self._rng.random())
 
     def _leave(self) -> None:
+        """Let a server leave, if enough others work: it gives up its vote even below the minimum, as it was told to."""
         server = self._rng.choice(self._working())
         if len(self._working()) > self._minimum and server.agent is not None:
             self._trace(f"{server.name} leaves")
@@ -170,6 +173,7 @@ class ZonesWorld:
 
     def _switch_off(self) -> None:
         """Switch the zones off, and on again when all servers vote."""
+        # Without zones, a lost server keeps its vote or not by other rules of autopilot, which _problem does not have.
         self._repair()
         self._settle()
         settings = self._request("GET", _SETTINGS).json()

@@ -13,11 +13,13 @@ from simulation.pausing import pauses_after_every_step
 from simulation.seeds import simulate
 from tests import failed_seeds, long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
+from txconsul.agent.server import delegate
 from txconsul.agent.server.raft_data.checks import RaftData
 from txconsul.agent.server.separate_clusters import SeparateClusters
 from txconsul.consensus.backlog import CommitBacklog
 from txconsul.errors import Corrupt
 from txconsul.load import Load
+from txconsul.raft.replication import Leadership
 from txconsul.raft.slow_disk import DiskAction, DiskWatch
 from txconsul.rpc import suspicion
 from txconsul.serf import rejoining
@@ -173,6 +175,22 @@ class MistakeTests(PlantedErrorCase):
 
         self.patch(RaftData, "check", check)
         self.assertFinds("agents_start", SINGLE, "write_much replace_at_once")
+
+    def test_startingServerIsEmpty(self):
+        """Empty servers that believe a server without peers, although it still reads its data."""
+        self.patch(delegate, "ask_for_group", lambda routing, pool, server: routing.peers(server).addCallback(bool))
+        self.assertFinds("no_repair_is_needed", THREE, "recover_alone recover_alone")
+
+    def test_refusedSnapshotIsRepeated(self):
+        """A leader that keeps sending the snapshot that a follower has refused."""
+        start = Leadership._start_snapshot
+
+        def start_same(leadership, progress, *arguments):
+            progress.has_refused_snapshot = False
+            start(leadership, progress, *arguments)
+
+        self.patch(Leadership, "_start_snapshot", start_same)
+        self.assertFinds("no_repair_is_needed", THREE, "recover_with_peers_file recover_with_peers_file")
 
     def test_returningServerRefused(self):
         """A leader that takes each server that it has added before for a separate cluster."""

@@ -10,8 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.raft_cluster import RaftWorld
 from simulation.seeds import simulate
-from tests import ROOT, seeds, slow
+from tests import ROOT, planted_error, seeds, slow
 from tests.waiting import DEADLINE_SECONDS
+from txconsul.consensus.snapshots import IncomingSnapshot
 from txconsul.raft.core import RaftCore
 
 
@@ -66,6 +67,16 @@ class RaftTests(SynchronousTestCase):
             report = simulate(seed)
             if report is not None:
                 self.fail("\n" + report)
+
+
+@planted_error
+class MistakeTests(SynchronousTestCase):
+    """The worlds with slow snapshots find a mistake that the others cannot."""
+
+    def test_waitsForLostSender(self) -> None:
+        """A follower that waits for the rest of a snapshot until its connection times out."""
+        self.patch(IncomingSnapshot, "awaited_byte", None)
+        self.assertTrue(any("alive_after_healing" in (simulate(seed) or "") for seed in range(3, 40, 4)))
 
 
 class LonelyTests(SynchronousTestCase):
