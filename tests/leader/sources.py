@@ -71,7 +71,7 @@ class SourceTestCase(LoggingTestCase):
 
     def without_origin(self):
         """Let leaders write no origin, until the result's C{restore} is called."""
-        return self.patch(leader_duties, "origin", lambda *arguments: ())
+        return self.patch(leader_duties, "origin", lambda *arguments, **options: ())
 
     def paused(self):
         """The sources that are paused."""

@@ -139,7 +139,7 @@ class OwnClusterTests(TwoClustersTestCase):
 class ChoosingTests(FormingTestCase):
     def test_upgrade(self):
         """A cluster of 0.5.0 gets one ID when all its servers are upgraded, and keeps it after a downgrade."""
-        older = [self.patch(group_id, "SINCE", (99, 0, 0)), self.patch(leader_duties, "origin", lambda *_: ())]
+        older = [self.patch(group_id, "SINCE", (99, 0, 0)), self.patch(leader_duties, "origin", lambda *_, **__: ())]
         servers = self.make(*group(3, 1))
         self.cluster.advance(15)
         servers[0].ask("GET", "/v1/snapshot")
