@@ -37,7 +37,10 @@ _INSTANCE = {"Service": "db", "Port": 5432, "Connect": {"Native": True}}
 
 
 def can_lose_primary(federation: SimulatedFederation) -> bool:
-    """Return whether there are two secondaries that resolve tokens by themselves."""
+    """
+    Return whether there are two secondaries that resolve tokens by themselves. The checks need calls between two, and
+    the manual says that without token replication, tokens end when the servers restart without a primary.
+    """
     return not federation.lost and all(map(federation.stores_tokens, others(federation.primary)))
 
 

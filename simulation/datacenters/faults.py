@@ -92,7 +92,7 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
         return self._federation.cluster.leader(self._federation.primary)
 
     def _pause_server(self, server: MemoryAgent) -> None:
-        raise AssertionError("no process is paused here")
+        raise AssertionError("no process is paused here: for other datacenters, it equals a silent server")
 
     # ---- the network ----
 
@@ -176,6 +176,7 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
     def _silent_server(self) -> None:
         """One server of several goes silent for the other datacenters, or for its own too."""
         federation, now = self._federation, self._clock.now
+        # A second impaired server would end the majority, and so be a silent datacenter, which is a fault of its own.
         large = [dc for dc in DATACENTERS if len(federation.servers[dc]) > 1 and not self._troubles.impaired(now, dc)]
         if not large:
             return
@@ -291,7 +292,7 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
                 self._troubles.begin(Trouble.CUT, old, dc)
             await federation.sleep(rng.uniform(0.0, 10.0))
         heirs = [dc for dc in federation.ready[1:] if federation.stores_tokens(dc)]
-        if heirs:  # any other would lose all tokens
+        if heirs:  # any other would lose the tokens of the clients, which still run. ChangingPrimaries promotes those
             self.replaces_data = True
             heir = federation.primary = rng.choice(heirs)
             for dc in [heir, *(dc for dc in others(heir) if is_planned or dc != old)]:

@@ -49,6 +49,7 @@ class SimulatedFederation:
     @ivar cluster: the agents.
     @ivar ready: the datacenters that have started and have their data.
     @ivar primary: the primary datacenter. A promotion changes it.
+    @ivar was_promoted_back: whether the first primary was promoted. It may then have its first root, or a new one.
     @ivar lost: the datacenters that will not return.
     @ivar failover: for each datacenter, the order in which its prepared query tries the others; empty for the nearest.
     @ivar archives: a snapshot of each ready datacenter.
@@ -69,6 +70,7 @@ class SimulatedFederation:
         self.replicates_tokens = {dc: rng.random() < TOKEN_REPLICATION_SHARE for dc in DATACENTERS}
         self.ready = DATACENTERS[:-1] if rng.random() < LATE_SHARE and may_start_late else DATACENTERS
         self.primary = DATACENTERS[0]
+        self.was_promoted_back = False
         self.lost: set[str] = set()
         self.failover = {dc: rng.sample(others(dc), 2) if rng.random() < 0.7 else [] for dc in DATACENTERS}
         self.archives: dict[str, bytes] = {}

@@ -95,7 +95,8 @@ async def check_mesh(federation: SimulatedFederation, service: str) -> None:
     """
     agents = [federation.agents[dc][-1] for dc in federation.living]
     active = (await federation.ask(federation.servers[federation.primary][0], "GET", ROOTS)).json()["ActiveRootID"]
-    if (active == federation.first_root) != (federation.primary == DATACENTERS[0]):
+    is_first = federation.primary == DATACENTERS[0]
+    if (active == federation.first_root) != is_first and not (is_first and federation.was_promoted_back):
         raise NoResponse(f"the primary {federation.primary} does not sign with a root of its own")
     roots = {}
     for agent in agents:

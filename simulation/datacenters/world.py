@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from functools import partial
 from random import Random
+from tempfile import TemporaryDirectory
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from simulation.agents import TOKEN
 from simulation.datacenters.absent_primary import AbsentPrimary, can_lose_primary
-from simulation.datacenters.changing_primaries import ChangingPrimaries, can_change_primaries
+from simulation.datacenters.changing_primaries import ChangingPrimaries
 from simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
 from simulation.datacenters.faults import DatacentersFaults
 from simulation.datacenters.federation import SimulatedFederation
@@ -43,7 +44,7 @@ LONG_SHARE = 0.04
 LONG_FAULT_SECONDS = (60.0, 150.0)
 #: The share of simulations that end with an absence of the primary, if their secondaries have the tokens.
 ABSENT_PRIMARY_SHARE = 0.25
-#: The share of the others that end with changes of the primary, if all datacenters have the tokens.
+#: The share of the others that end with changes of the primary.
 CHANGING_PRIMARIES_SHARE = 0.15
 CLIENTS = (LocalClient, RemoteClient, FailoverClient, ReplicatedWriter, MeshClient)
 
@@ -106,8 +107,8 @@ class DatacentersWorld:
         @raise InvariantViolated: an invariant was violated.
         """
         ended: list[object] = []
-        with logged_failures(self.failed):
-            Deferred.fromCoroutine(self._run()).addCallbacks(ended.append, self.failed)
+        with logged_failures(self.failed), TemporaryDirectory() as backups:
+            Deferred.fromCoroutine(self._run(backups)).addCallbacks(ended.append, self.failed)
             while not ended and (until is None or self.clock.now < until):
                 self.clock.advance(CHECK_SECONDS)
                 self.troubles.observe()
@@ -123,7 +124,8 @@ class DatacentersWorld:
         """The agents of the datacenters that are not lost."""
         return [agent for dc in self.federation.living for agent in self.federation.agents[dc]]
 
-    async def _run(self) -> None:
+    async def _run(self, backups: str) -> None:
+        """@param backups: a folder for scheduled snapshots."""
         federation, rng = self.federation, self._rng
         is_long = rng.random() < LONG_SHARE
         end = self.clock.now + rng.uniform(*(LONG_FAULT_SECONDS if is_long else FAULT_SECONDS))
@@ -149,10 +151,10 @@ class DatacentersWorld:
             for client in clients:
                 client.stop()
             await AbsentPrimary(federation, rng, self.trace).run()
-        elif rng.random() < CHANGING_PRIMARIES_SHARE and can_change_primaries(federation):
+        elif rng.random() < CHANGING_PRIMARIES_SHARE:
             for client in clients:
                 client.stop()
-            await ChangingPrimaries(federation, rng, self.trace).run()
+            await ChangingPrimaries(federation, rng, self.trace, backups).run()
             for check in (partial(check_replicated, federation), self._check_mesh):
                 await federation.eventually("federation_converges", check)
 

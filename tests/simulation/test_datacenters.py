@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from simulation.datacenters import faults, federation, world
+from simulation.datacenters import changing_primaries, faults, federation, world
 from simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
 from simulation.datacenters.mesh import MeshClient
 from simulation.datacenters.replication import ReplicatedWriter
@@ -19,6 +19,7 @@ from txconsul.agent.tokens import remote_token_resolver
 from txconsul.door import token_resolver
 from txconsul.endpoints import replicated_writes
 from txconsul.endpoints.catalog import failover_race
+from txconsul.leader.acl.replication import RemainingTokens
 from txconsul.leader.mesh.primary_ca import PrimaryAuthority
 from txconsul.leader.replication import Replicator
 from txconsul.leader.replication_sources import VerifiedSource
@@ -54,13 +55,13 @@ class DatacentersTests(SynchronousTestCase):
 
     @long_search
     def test_changingPrimaries(self) -> None:
-        """Small federations in which an operator promotes, undoes and rebuilds."""
+        """Small federations in which an operator promotes, undoes, rebuilds and replaces."""
         with (
             patch.multiple(world, CLIENTS=(), ABSENT_PRIMARY_SHARE=0.0, CHANGING_PRIMARIES_SHARE=1.0),
             patch.multiple(faults, PROCEDURES={"nothing": 1}),
-            patch.multiple(federation, LAYOUTS=((1, 1, 1),), TOKEN_REPLICATION_SHARE=1.0),
+            patch.multiple(federation, LAYOUTS=((1, 1, 1),)),
         ):
-            self.assertHolds(range(4))
+            self.assertHolds(range(0, 4 * world.SEEDS_PER_FEDERATION, world.SEEDS_PER_FEDERATION))
 
     @long_search
     def test_moreSeeds(self) -> None:
@@ -208,6 +209,27 @@ class MistakeTests(PlantedErrorCase):
         """Datacenters that take each new primary for the newer one."""
         self.patch(VerifiedSource, "_is_newer", lambda source, seen: True)
         self.assertFinds("writes_are_not_undone", [], changes=1.0)
+
+    @planted_error
+    def test_forgottenSource(self) -> None:
+        """A datacenter that forgets the cluster from which it has keys, when that is no longer the primary."""
+        self.patch(VerifiedSource, "last_key", lambda source: source.key)
+        self.patch(changing_primaries, "STEPS", ("lose",))
+        self.assertFinds("last_copies_stay", [], changes=1.0)
+
+    @planted_error
+    def test_outdatedTokens(self) -> None:
+        """A former primary without token replication that keeps the tokens which its successor deletes."""
+        self.patch(RemainingTokens, "startService", lambda tokens: None)
+        self.patch(changing_primaries, "STEPS", ("promote",))
+        self.assertFinds("deleted_tokens_stay_deleted", [], changes=1.0, TOKEN_REPLICATION_SHARE=0.5)
+
+    @planted_error
+    def test_unsharedTokens(self) -> None:
+        """A former primary that deletes the tokens which its successor never had."""
+        self.patch(VerifiedSource, "shared_until", lambda source: 2**63)
+        self.patch(changing_primaries, "STEPS", ("promote",))
+        self.assertFinds("last_copies_stay", [], changes=1.0, TOKEN_REPLICATION_SHARE=0)
 
     @planted_error
     def test_undistributedRoot(self) -> None:
