@@ -18,9 +18,8 @@ from simulation.agents_faults import AgentsFaults
 from simulation.agents_kv_events import Following, events_are_complete, events_in
 from simulation.agents_kv_expiry import ExpiringKeysClient
 from simulation.agents_kv_replication import COPYING, REPLICATION, Replicated
-from simulation.agents_sessions import SHORT_SESSIONS, RenewingClient
 from simulation.agents_tls import tls_configuration
-from simulation.agents_workloads import WORKLOADS, Running, StaleReading
+from simulation.agents_workloads import SHORT_SESSIONS, WORKLOADS, RenewingClient, Running, StaleReading
 from simulation.doctor.rules import DoctorRules
 from simulation.failure_report import Transcript, as_violation, logged_failures
 from simulation.invariants import InvariantViolated

@@ -16,8 +16,7 @@ from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import Read
-from txconsul.door.server_context import ServerContext
-from txconsul.door.term import Term
+from txconsul.door.server_context import ServerContext, Term
 from txconsul.driver import Waiter
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import RequestRefused

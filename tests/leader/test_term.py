@@ -8,7 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
-from txconsul.door.term import RestoreUnderWay
+from txconsul.door.method_registry import call_method
+from txconsul.door.server_context import RestoreUnderWay
 from txconsul.endpoints.catalog.registration import register
 from txconsul.endpoints.mesh.config_entries import apply
 from txconsul.errors import DiskFull, LeadershipLost, NoLeader, NoSpaceAtOthers, NotYetWritten
@@ -20,7 +21,7 @@ from txconsul.records.command import Command
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
-from txconsul.records.query import QueryOptions
+from txconsul.records.query import ITSELF, QueryOptions
 from txconsul.state.store import Store
 from txconsul.steps import SLICE_SECONDS
 from txconsul.testing import MemoryCluster
@@ -40,14 +41,14 @@ class TermTests(SynchronousTestCase):
             served = Served()
             change(served.context)
             self.failureResultOf(served.term().propose(Command.REGISTER, NODE), error)
-            self.failureResultOf(served.term().write(register, NODE), error)
+            self.failureResultOf(call_method(served.term().call, register, NODE, ITSELF), error)
             self.assertEqual(served.consensus.proposed, [])
 
     def test_notHeld(self):
         """A write that Raft refuses fails at once."""
         served = Served()
         served.consensus.refused = NoLeader()
-        self.failureResultOf(served.term().write(register, NODE), NoLeader)
+        self.failureResultOf(call_method(served.term().call, register, NODE, ITSELF), NoLeader)
 
     def test_restoreDuringValidation(self):
         """A write is not proposed if a restore begins while it is validated."""
@@ -59,7 +60,8 @@ class TermTests(SynchronousTestCase):
                 yield
 
         self.patch(ProxyConfigEntry, "validate_in_steps", validate)
-        done = served.term().write(apply, ConfigEntryRequest(op="upsert", entry=entry_from({"Kind": "proxy-defaults"})))
+        request = ConfigEntryRequest(op="upsert", entry=entry_from({"Kind": "proxy-defaults"}))
+        done = call_method(served.term().call, apply, request, ITSELF)
         served.consensus.is_restoring = True
         served.clock.advance(1)
         self.failureResultOf(done, RestoreUnderWay)

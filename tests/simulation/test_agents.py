@@ -8,7 +8,7 @@ from unittest.mock import patch
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from simulation import agents, agents_faults
+from simulation import agents, agents_faults, agents_workloads
 from simulation.agents import AgentsWorld
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
@@ -16,11 +16,9 @@ from tests import planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.consensus.read_indexes import ReadIndexes
-from txconsul.door.method_registry import call_method
-from txconsul.door.term import Term
+from txconsul.door.server_context import Term
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.raft.core import RaftCore
-from txconsul.records.query import ITSELF
 from txconsul.records.txn import TxnRequest
 from txconsul.state.kv_events import publisher as kv_event_publisher
 from txconsul.state.kv_events.changes import events_of
@@ -69,6 +67,7 @@ class MistakeTests(PlantedErrorCase):
         def sync(store: Any) -> Deferred[int]:
             return succeed(store.last)
 
+        self.patch(agents_workloads, "no_response_from_before", lambda *_: None)  # it would notice the loss first
         with patch.object(MemoryLogStore, "sync", sync), patch.multiple(agents, EXPIRING_SHARE=0.0, RENEWING_SHARE=0.0):
             report = self.found(range(40))
         self.assertIn("histories_are_linearizable", report)
@@ -128,10 +127,7 @@ class MistakeTests(PlantedErrorCase):
     def test_forwardedExpiry(self) -> None:
         """A frozen leader whose expiries of sessions reach its successor."""
 
-        def write(term: Term, method: Any, request: Any) -> Any:
-            return call_method(term._server.ask, method, request, ITSELF)
-
-        self.patch(Term, "write", write)
+        self.patch(Term, "call", lambda term, *call: term._server.ask(*call))
         self.patch(agents, "RENEWING_SHARE", 1.0)
         self.patch(agents_faults, "FAULTS", {"pause_leader": ""})
         self.assertIn("renewed_sessions_stay", self.found(range(40), servers=3))

@@ -19,7 +19,7 @@ from txconsul.metrics.instruments import Sample
 from txconsul.records.query import ITSELF, Context
 
 if TYPE_CHECKING:
-    from txconsul.door.term import Term
+    from txconsul.door.server_context import Term
 
 #: The name of the metric.
 CALL = "rpc.server.call"

@@ -45,8 +45,7 @@ from txconsul.records.query import Context, FromAgent, QueryOptions, ReadRequest
 from txconsul.state.db.watches import Key, Watches
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import ReadIndexWaiter
-    from txconsul.door.term import Term
+    from txconsul.door.server_context import ReadIndexWaiter, Term
 
 # Enum members that each request needs: looking them up in their class is slow.
 _READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, NextHop.HERE

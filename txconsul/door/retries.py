@@ -41,7 +41,7 @@ from txconsul.records.base import Record
 from txconsul.records.query import Context, QueryOptions
 
 if TYPE_CHECKING:
-    from txconsul.door.term import Term
+    from txconsul.door.server_context import Term
 
 #: The first pause as a share of C{hold_timeout}. With its jitter it is 1/32 on average, as in Consul.
 FIRST_PAUSE_SHARE = 1 / 48

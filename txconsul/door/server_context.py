@@ -9,7 +9,7 @@ from dataclasses import InitVar, dataclass, field
 from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar, Protocol
 
 import msgspec
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred, DeferredLock, fail
 
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
@@ -19,8 +19,8 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.read_responses import ReadResponse, ReadResult, T, View
-from txconsul.door.term import Term
 from txconsul.driver import Waiter
+from txconsul.errors import LeadershipLost, NoLeader, Unavailable
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.kv.replication import KeyReplicationStatus
@@ -31,7 +31,7 @@ from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotState
 from txconsul.records.operator.replication_sources import SourceConfirmation
 from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest
-from txconsul.records.query import ReadRequest
+from txconsul.records.query import Context, ReadRequest
 from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.gossip import PoolRotation
@@ -394,6 +394,52 @@ class SecureAccess(Protocol):
         """Replace fields of the cluster's record, and add 1 to its version."""
 
 
+class RestoreUnderWay(Unavailable):
+    """The write was not proposed, because it could be applied to another state than the one that was read."""
+
+    text = "a snapshot is being restored"
+
+
+#: The errors of a write during a change of leaders or a restore. A duty that still runs decides again.
+INTERRUPTIONS = (NoLeader, LeadershipLost, RestoreUnderWay)
+
+
+class Term:
+    """
+    One leadership of this server over one state. Duties write with it, so that a decision never reaches another leader
+    or a restored state. Work that waits takes it before it reads the state.
+    """
+
+    def __init__(self, server: ServerContext) -> None:
+        self._server = server
+        self._number = server.consensus.term if server.status.is_leader else None
+        self._tables = server.store.tables
+
+    def check(self) -> None:
+        """Raise an error if the term has ended, or while a restore may end it."""
+        server = self._server
+        if not server.status.is_leader or server.consensus.term != self._number:
+            raise LeadershipLost()
+        if server.consensus.is_restoring or server.store.tables is not self._tables:
+            raise RestoreUnderWay()
+
+    def propose(self, command: Command, record: Record, *, ignorable: bool = False) -> Deferred[Any]:
+        """Commit a command, and return its result. This fails like L{check}."""
+        try:
+            self.check()
+        except Unavailable:
+            return fail()
+        return self._server.consensus.propose(encode_command(command, record, ignorable=ignorable), record)
+
+    def call(self, method: str, request: object, context: Context) -> object:
+        """Call a write method. This fails like L{check}: the door neither holds it, nor forwards it to a leader."""
+        return self._server.call_in_term(method, request, context, self)
+
+
+#: Returns the present term, for the duties that are made before the server's context.
+CurrentTerm = Callable[[], Term]
+
+
 @dataclass(kw_only=True, eq=False, repr=False)
 class ServerContext(DoorContext):
     """
@@ -402,7 +448,7 @@ class ServerContext(DoorContext):
     @ivar store: the state.
     @ivar read_state: runs a read of this state by its method's name, or takes its cached value. The door sets it.
     @ivar term: what duties write with. The server replaces it when it begins to lead, and after a restore.
-    @ivar call_in_term: the door's C{call}, for L{Term.write}. The door sets it.
+    @ivar call_in_term: the door's C{call}, for L{Term.call}. The door sets it.
     @ivar node_name: C{server ID -> node name}; empty if it is not known.
     @ivar autopilot: the health of the group of servers.
     @ivar acl: what the ACL methods need.
@@ -461,7 +507,7 @@ class ServerContext(DoorContext):
     after_primary: Mapping[str, Callable[[Any, Any, str], Deferred[Any]]] = field(default_factory=dict)
     read_state: Callable[[str, ReadRequest, Authorizer], ReadResult | Deferred[ReadResult]] = field(init=False)
     term: Term = field(init=False)
-    call_in_term: Callable[..., object] = field(init=False)
+    call_in_term: Callable[[str, object, Context, Term], object] = field(init=False)
     mesh_authority: InitVar[MeshAuthority | None] = None
     peering_tokens: InitVar[PeeringTokenIssuer | None] = None
 

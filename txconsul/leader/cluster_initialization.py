@@ -14,9 +14,8 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
-from txconsul.door.method_registry import Method
-from txconsul.door.server_context import ServerContext
-from txconsul.door.term import INTERRUPTIONS, Term
+from txconsul.door.method_registry import Method, call_method
+from txconsul.door.server_context import INTERRUPTIONS, ServerContext, Term
 from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
 from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
 from txconsul.endpoints.operator.feature_gates import gate_state, gate_write, log_lack_of_effect, stored_gates
@@ -32,6 +31,7 @@ from txconsul.records.operator.autopilot import (
     SystemMetadataEntry,
     SystemMetadataRequest,
 )
+from txconsul.records.query import ITSELF
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import VIRTUAL_IPV6, server_of
@@ -91,7 +91,7 @@ class FirstWrites(StateWatcher, Generic[Request]):
 
     async def _write_missing(self, term: Term) -> None:
         for write in self._missing():
-            done = term.write(write.method, write.request)
+            done = call_method(term.call, write.method, write.request, ITSELF)
             done.addCallbacks(self._on_written, self._on_failure, errbackArgs=(write,))
             if write.is_awaited and (await done or not self.running):
                 return

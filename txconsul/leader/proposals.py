@@ -1,4 +1,4 @@
-"""How the leader commits what a client or a peer has asked for. Duties use L{txconsul.door.term.Term} instead."""
+"""How the leader commits what a client or a peer has asked for. Its duties use their term instead."""
 
 from collections.abc import Callable
 

@@ -8,8 +8,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
-from txconsul.door.server_context import ServerContext
-from txconsul.door.term import Term
+from txconsul.door.server_context import ServerContext, Term
 from txconsul.errors import InvalidRequest, Unavailable, error_text
 from txconsul.leader.repairs import DELETE_OLD_INTENTIONS, RepairCommand, Repairs, repairs, tokens_with_lost_rules
 from txconsul.leader.state_watcher import StateWatcher

@@ -496,6 +496,7 @@ class Replicator(Replication, Generic[Item]):
         while changes:
             refused: list[Change] = []
             for group in _groups(changes):
+                self._server.term.check()  # a round is cancelled before the next term begins
                 proposed = [self._server.consensus.propose(data, record) for (_, record), data in group]
                 results = await DeferredList(proposed, consumeErrors=True)
                 for (change, _), (_, result) in zip(group, results, strict=True):
@@ -517,16 +518,13 @@ class Replicator(Replication, Generic[Item]):
             raise reason
         failures: list[Failure] = []
         for start in range(0, len(changes), REQUESTS_AT_ONCE):
-            proposed = [self._propose(change) for change in changes[start : start + REQUESTS_AT_ONCE]]
+            proposed = [self._server.term.propose(*change) for change in changes[start : start + REQUESTS_AT_ONCE]]
             results = await DeferredList(proposed, consumeErrors=True)
             failures += [result for _, result in results if isinstance(result, Failure)]
             if not self.running:
                 raise CancelledError()
         if failures:
             failures[0].raiseException()
-
-    def _propose(self, change: Change) -> Deferred[object]:
-        return self._server.consensus.propose(encode_command(*change), change[1])
 
 
 def _groups(changes: Sequence[Change]) -> Iterator[list[tuple[Change, bytes]]]:

@@ -75,7 +75,7 @@ def _write(server: ServerContext, key: str, value: str | None) -> Deferred[objec
     """Set an entry of the system metadata, or delete it."""
     op, entry = "delete" if value is None else "upsert", SystemMetadataEntry(key=key, value=value or "")
     request = SystemMetadataRequest(datacenter=server.status.datacenter, op=op, entry=entry)
-    return server.propose(Command.SYSTEM_METADATA, request)
+    return server.term.propose(Command.SYSTEM_METADATA, request)
 
 
 class VerifiedSource(ReplicationSource):

@@ -22,8 +22,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.connect.root_records import is_of_secondary
-from txconsul.door.server_context import RaftAccess
-from txconsul.door.term import CurrentTerm
+from txconsul.door.server_context import CurrentTerm, RaftAccess
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
 from txconsul.leader.cluster_identity import ClusterIdentity, stored_identity

@@ -16,7 +16,7 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.door_context import Ask
-from txconsul.door.term import CurrentTerm
+from txconsul.door.server_context import CurrentTerm
 from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.ca import CertificateAuthority
 from txconsul.leader.mesh.primary_ca import PrimaryAuthority

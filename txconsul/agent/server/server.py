@@ -41,8 +41,7 @@ from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus, Ask, RequestForwarder
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import disable_feature
-from txconsul.door.server_context import ServerContext
-from txconsul.door.term import Term
+from txconsul.door.server_context import ServerContext, Term
 from txconsul.door.token_resolver import NewTokens, StateTokenResolver, is_in_replica, is_own_token
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.ca import ConnectDisabled

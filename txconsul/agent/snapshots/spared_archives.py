@@ -18,8 +18,7 @@ from twisted.internet.defer import DeferredLock
 
 from txconsul.agent.snapshots.storage import Storage, StorageFailed
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
-from txconsul.door.server_context import ServerContext
-from txconsul.door.term import Term
+from txconsul.door.server_context import ServerContext, Term
 from txconsul.errors import Corrupt
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest

@@ -11,8 +11,7 @@ from itertools import islice
 
 from twisted.python.failure import Failure
 
-from txconsul.door.server_context import ServerContext
-from txconsul.door.term import INTERRUPTIONS
+from txconsul.door.server_context import INTERRUPTIONS, ServerContext
 from txconsul.errors import error_text
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time

@@ -14,7 +14,7 @@ from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.door.term import CurrentTerm
+from txconsul.door.server_context import CurrentTerm
 from txconsul.driver import Alarm
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch

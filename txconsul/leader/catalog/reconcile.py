@@ -21,7 +21,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
-from txconsul.door.term import INTERRUPTIONS, CurrentTerm
+from txconsul.door.method_registry import call_method
+from txconsul.door.server_context import INTERRUPTIONS, CurrentTerm
 from txconsul.endpoints.catalog import registration
 from txconsul.errors import error_text
 from txconsul.leader.autopilot import ServerPool
@@ -36,6 +37,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import ChangeKind, ServerChange, TooManyRemovals, addition, moves
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import SERVERS_SERVICE
+from txconsul.records.query import ITSELF
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
@@ -381,8 +383,8 @@ class Reconcile(Service):
         for request in requests:
             if isinstance(request, DeregisterRequest):
                 self._log.info("Deregistering node={node}, {reason}", node=request.node, reason=reason)
-                await term.write(registration.deregister, request)
+                await call_method(term.call, registration.deregister, request, ITSELF)
                 continue
             if request.node != self._own.node and request.check is not None:
                 self._log.info("Member changed node={node} status={how}", node=request.node, how=request.check.status)
-            await term.write(registration.register, request)
+            await call_method(term.call, registration.register, request, ITSELF)

@@ -14,7 +14,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
-from txconsul.door.term import CurrentTerm
+from txconsul.door.server_context import CurrentTerm
 from txconsul.errors import Unavailable, error_text
 from txconsul.language.duration import MILLISECOND
 from txconsul.leader.state_watcher import StateWatcher

@@ -43,7 +43,6 @@ from txconsul.records.kv.replication import KeyCopy, KeyReplication, KeyReplicat
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
-from txconsul.state.commands import encode_command
 from txconsul.state.store import Store
 from txconsul.steps import Steps
 
@@ -191,9 +190,7 @@ class KeyReplicator(Replication):
         await self._verify_response(version, min_index, index, bool(gone or changed))
         written, rest = len(changed), transactions(server.status.datacenter, gone, changed)
         while batch := [*islice(rest, PROPOSED_AT_ONCE)]:
-            proposed = [
-                server.consensus.propose(encode_command(Command.TXN, transaction), transaction) for transaction in batch
-            ]
+            proposed = [server.term.propose(Command.TXN, transaction) for transaction in batch]
             for succeeded, result in await DeferredList(proposed, consumeErrors=True):
                 if not succeeded:
                     result.raiseException()

@@ -17,7 +17,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
-from txconsul.door.term import INTERRUPTIONS, CurrentTerm
+from txconsul.door.method_registry import call_method
+from txconsul.door.server_context import INTERRUPTIONS, CurrentTerm
 from txconsul.driver import Alarm
 from txconsul.endpoints.kv import sessions
 from txconsul.errors import LeadershipLost, NoSpaceAtOthers
@@ -25,6 +26,7 @@ from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.query import ITSELF
 from txconsul.state.store import Store
 
 #: How many TTLs a session lives without being renewed.
@@ -137,7 +139,7 @@ class SessionTTL(Service):
 
         was_proposed = session_id in self._expiring
         self._expiring.add(session_id)
-        done = self._job.track(self._term().write(sessions.apply, request))
+        done = self._job.track(call_method(self._term().call, sessions.apply, request, ITSELF))
         done.addCallbacks(record_expiry, self._retry, errbackArgs=(session_id, was_proposed))
 
     def _retry(self, reason: Failure, session_id: str, was_proposed: bool) -> None:

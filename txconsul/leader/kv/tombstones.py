@@ -14,10 +14,12 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.kv import keys
 from txconsul.metrics.jobs import Job
 from txconsul.records.kv.keys import TombstoneRequest
+from txconsul.records.query import ITSELF
 
 #: How long a tombstone is kept, in seconds: longer than the longest blocking query.
 TTL_SECONDS = 15 * 60.0
@@ -66,7 +68,7 @@ class Tombstones(Service):
 
     def _reap(self, index: int) -> None:
         request = TombstoneRequest(datacenter=self._server.status.datacenter, op="reap", reap_index=index)
-        self._job.track(self._server.term.write(keys.reap, request)).addErrback(self._retry, index)
+        self._job.track(call_method(self._server.term.call, keys.reap, request, ITSELF)).addErrback(self._retry, index)
 
     def _retry(self, reason: Failure, index: int) -> None:
         """Reap again in the next round."""

@@ -28,7 +28,7 @@ from txconsul.connect.certificate_parsing import read_certificate, root_record
 from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
-from txconsul.door.term import CurrentTerm
+from txconsul.door.server_context import CurrentTerm
 from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, error_text
 from txconsul.interfaces import ICAProvider

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, DeferredLock
 from txconsul.connect.ca_settings import exceeds_limits
 from txconsul.connect.root_records import intermediate_of, is_of_secondary
 from txconsul.connect.spiffe import trust_domain
-from txconsul.door.term import CurrentTerm, Term
+from txconsul.door.server_context import CurrentTerm, Term
 from txconsul.endpoints.mesh.ca import NotInitialized
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider

@@ -12,7 +12,7 @@ from txconsul.endpoints.mesh import federation
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
-from txconsul.records.query import Context
+from txconsul.records.query import ITSELF, Context
 from txconsul.state.db.watches import instances_of_kind, table
 
 _KIND = "mesh-gateway"
@@ -65,7 +65,7 @@ class Federation(StateWatcher):
         if server.primary:  # that datacenter accepts this server only with a token
             done = call_method(server.ask, federation.apply, request, Context(token=server.acl.replication_token()))
         else:
-            done = server.term.write(federation.apply, request)
+            done = call_method(server.term.call, federation.apply, request, ITSELF)
         problem = "Cannot send this datacenter's mesh gateways to the primary datacenter"
         self._job.track(done).addCallbacks(
             self._on_sent, self._try_again, callbackArgs=(state,), errbackArgs=(problem,)

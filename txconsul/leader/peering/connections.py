@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
-from txconsul.door.term import CurrentTerm
+from txconsul.door.server_context import CurrentTerm
 from txconsul.errors import BadRequest, PermissionDenied, Unavailable
 from txconsul.grpc.client import FREQUENT_PINGS, LastingCall, SingleCall, UnaryConversation
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, ServerCall

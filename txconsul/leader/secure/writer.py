@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.door.term import Term
+from txconsul.door.server_context import Term
 from txconsul.errors import NoLeader, Unavailable
 from txconsul.records.acl.objects import ACLToken, ACLTokenBatchDeleteRequest
 from txconsul.records.base import Record
