@@ -82,6 +82,7 @@ def rebuild_on_former_server(operator: OrdinaryOperator, dc: OrdinaryDatacenter)
     operator.restore(dc, saved)
     for other in others:
         operator.site.send(dc, server, "PUT", f"/v1/agent/force-leave/{other.node_name}?prune")
+        _forget_in_wan(operator, dc, other.node_name)
 
 
 def restore_into_new_federation(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
@@ -95,6 +96,8 @@ def restore_into_new_federation(operator: OrdinaryOperator, dc: OrdinaryDatacent
     site.advance(10.0)
     site.clusters.remove(staging)  # it has the owners of the snapshot
     operator.restore(primary, saved)
+    if secondary.name == SOURCE:  # after a promotion, the snapshot has copies of keys that the new source never had
+        site.insist(primary, "PUT", f"/v1/txconsul/datacenter/confirm-primary?source={SOURCE}")
     operator.wait_until_well(staging)
     site.clusters.append(staging)
     operator.switch_off(staging)

@@ -33,7 +33,8 @@ class OrdinaryStep(NamedTuple):
 
 #: By the names of their functions. A step needs an open cluster if it changes a node's name, copies files of another
 #: machine, or founds a cluster by its settings: a secured cluster admits such agents only by an invitation, as in
-#: C{restore_on_new_servers}. It needs a single datacenter if it gives up all servers: the other one would keep them.
+#: C{restore_on_new_servers}. It needs a single datacenter if its DNS name or addresses go to a new cluster: the other
+#: datacenter would rightly join that one, as a rebuilt datacenter of the same name.
 STEPS = {
     step.run.__name__: step
     for step in (
@@ -60,7 +61,7 @@ STEPS = {
         OrdinaryStep(data.restore_snapshot, 2),
         OrdinaryStep(data.restore_single_server, needs=("open",)),
         OrdinaryStep(data.delete_raft_folder),
-        OrdinaryStep(data.rebuild_on_former_server, needs=("open", "single")),
+        OrdinaryStep(data.rebuild_on_former_server, needs=("open",)),
         OrdinaryStep(data.restore_into_new_federation, needs=("open", "federated")),
         OrdinaryStep(data.put_back_copy, 0.5),
         OrdinaryStep(data.restore_on_new_servers, 2),
