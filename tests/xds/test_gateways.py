@@ -294,13 +294,32 @@ class PeerTests(SynchronousTestCase):
         them.
         """
         peers = (PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",)),)
-        there = generated(replace(known(), peers=peers))
+        there = generated(replace(known(config={"protocol": "http"}), peers=peers))
         (secret,) = found(there[LISTENER], "validation_context_sds_secret_config")
         self.assertNotIn(secret["name"], generated(known())[SECRET])  # without the peer, its connections are drained
         checked = there[SECRET][secret["name"]]["validation_context"]
         domains = checked["custom_validator_config"]["typed_config"]["trust_domains"]
         bundles = {one["name"]: one["trust_bundle"]["inline_string"] for one in domains}
         self.assertEqual(bundles, {"t.consul": "ONE\nTWO\n", "far": "ROOT\n"})
+
+    def trust_domains(self, *sources: tuple[str, str, str], protocol: str = "tcp") -> list[str]:
+        """Return those whose roots a sidecar has. @param sources: the peer, name and action of each intention."""
+        domains = {"one": "far", "again": "far", "two": "other"}
+        peers = [PeerTrust(name=name, trust_domain=domain, root_pems=(domain,)) for name, domain in domains.items()]
+        intentions = [Intention(source_peer=peer, source_name=name, action=action) for peer, name, action in sources]
+        there = generated(replace(known(intentions=tuple(intentions), config={"protocol": protocol}), peers=peers))
+        return [one["name"] for some in found(there[SECRET], "trust_domains") for one in some]
+
+    def test_twoPeerings(self) -> None:
+        """Two peerings with one cluster give it access, each by its own intentions."""
+        for peer in ("one", "again"):
+            self.assertEqual(self.trust_domains((peer, "shop", "allow")), [TRUST, "far"])
+
+    def test_noAllowedSource(self) -> None:
+        """A TCP service does not trust a peer's CA in the handshake unless that may name an allowed caller anyway."""
+        sources = ("", "shop", "allow"), ("one", "shop", "deny"), ("two", "*", "allow")
+        self.assertEqual(self.trust_domains(*sources), [TRUST, "other"])
+        self.assertEqual(self.trust_domains(*sources, protocol="http"), [TRUST, "far", "other"])
 
     def test_pretenders(self) -> None:
         """A peer's certificate for this cluster's trust domain, or for that of another peer, is refused."""

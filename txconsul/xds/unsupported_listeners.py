@@ -22,7 +22,7 @@ _OF_REQUESTS = frozenset({"builtin/lua"})
 OWN_LISTENER = "envoy_public_listener_json"
 #: Why nothing listens for other machines while the config entries, which may restrict access, are unknown.
 DEFAULTS_UNKNOWN = "proxy-defaults and service-defaults are not known yet"
-INTENTIONS_UNKNOWN = "the intentions are not known yet"
+INTENTIONS_UNKNOWN = "the intentions are not known yet, or one of their JWT providers"
 
 
 def extensions_problem(extensions: Iterable[EnvoyExtension], direction: str, *, is_http: bool) -> str:

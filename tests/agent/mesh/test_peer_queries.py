@@ -5,10 +5,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.mesh.scripted_queries import QueriesTestCase
 from tests.connect.making import authority
-from txconsul.agent.mesh.kinds.mesh_gateway_peering import verifiable_peers
 from txconsul.agent.mesh.peer_queries import peers_of_service
 from txconsul.endpoints.peering import trust_bundles_of_service
 from txconsul.records.peering import PeeringTrustBundle, PeerTrust
+from txconsul.xds.builders.inbound import trusted_peers
 
 
 class PeerRootTests(QueriesTestCase):
@@ -30,17 +30,22 @@ class PeerRootTests(QueriesTestCase):
         self.assertEqual([peer.root_pems for peer in peers_of_service(self.queries, "web")], [(root,)])
 
 
-class GatewayPeerTests(SynchronousTestCase):
-    """L{verifiable_peers}."""
+class TrustedPeerTests(SynchronousTestCase):
+    """L{trusted_peers}."""
 
     def count(self, domain: str, *roots: str) -> int:
         """Return how many peers with this trust domain are trusted. Each has one of the roots."""
         peers = [PeerTrust(name=str(at), trust_domain=domain, root_pems=(root,)) for at, root in enumerate(roots)]
-        return len(verifiable_peers("own", peers))
+        return len(trusted_peers("own", peers))
 
     def test_sameCluster(self) -> None:
         """Two peerings with one cluster are both trusted."""
         self.assertEqual(self.count("far", "A", "A"), 2)
+
+    def test_commonRoots(self) -> None:
+        """A root counts only if all peerings with the trust domain have it, as during its rotation."""
+        peers = [PeerTrust(name=roots, trust_domain="far", root_pems=tuple(roots)) for roots in ("AB", "A")]
+        self.assertEqual([peer.root_pems for peer in trusted_peers("own", peers)], [("A",), ("A",)])
 
     def test_otherRoots(self) -> None:
         """A trust domain that is claimed with different roots is not trusted."""

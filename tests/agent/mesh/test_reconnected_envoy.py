@@ -102,15 +102,42 @@ class LoadingTests(MeshTestCase):
         self.first_results = {"Catalog.ListServices": 1000}
         self.assert_waits_until_limit(self.reconnect("mesh-gateway"))
 
-    def test_unknownProvider(self) -> None:
-        """The update waits for a JWT provider, without which a caller's own header with claims would pass."""
-        self.sidecar()
+    def require_late_provider(self) -> None:
+        """Let an intention of C{web} name a JWT provider that takes long to load."""
+        self.first_results = {"ConfigEntry.Get jwt-provider": 2 * LOADING_SECONDS}
         self.write("service-defaults", "web", Protocol="http")
         self.write("jwt-provider", "login", JSONWebKeySet={"Local": {"Filename": "keys"}})
         sources = [{"Name": "db", "Action": "allow"}]
         self.write("service-intentions", "web", Sources=sources, JWT={"Providers": [{"Name": "login"}]})
-        self.first_results = {"ConfigEntry.Get jwt-provider": NoKnownServers}
-        self.assert_waits_until_limit(self.reconnect())
+
+    def test_unknownProvider(self) -> None:
+        """Envoy keeps its listener until a JWT provider is known, or a caller's own header with claims would pass."""
+        self.sidecar()
+        self.require_late_provider()
+        envoy = self.reconnect()
+        self.cluster.advance(LOADING_SECONDS + 10)
+        self.assertEqual(envoy.received, [])
+        self.cluster.advance(LOADING_SECONDS)
+        self.assertIn("jwt_authn", str(envoy.has[LISTENER]))
+
+    def test_newEnvoyWithoutProvider(self) -> None:
+        """A new sidecar or terminating gateway serves the service only when the provider is known."""
+        self.sidecar()
+        self.gateway("terminating-gateway")
+        self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": "web"}])
+        self.require_late_provider()
+        envoys = [self.connect(id)[0] for id in (SIDECAR, "terminating-gateway")]
+        self.assertEqual(["http.rbac" in str(envoy.has[LISTENER]) for envoy in envoys], [False, False])
+        self.cluster.advance(2 * LOADING_SECONDS)
+        self.assertEqual(["jwt_authn" in str(envoy.has[LISTENER]) for envoy in envoys], [True, True])
+
+    def test_addedProvider(self) -> None:
+        """A provider that is added later interrupts no service, and delays no intention."""
+        self.sidecar()
+        envoy = self.connect()[0]
+        self.require_late_provider()
+        self.cluster.advance(PENDING_SECONDS + 1)
+        self.assertIn("/svc/db", str(envoy.has[LISTENER]))
 
     def test_afterLongOutage(self) -> None:
         """The time without the required data does not count for the limit."""

@@ -175,6 +175,9 @@ class Queries:
         self._overdue: set[SharedWatch[Any]] = set()
         #: The queries for certificates, with Envoy's names for these.
         self._secrets: dict[SharedWatch[Any], str] = {}
+        #: The keys of L{has_been_true} whose condition was true once, and those that this update has used.
+        self._were_true: set[Hashable] = set()
+        self._conditions: set[Hashable] = set()
         #: The results of L{cached} in this update, and in the one before.
         self._cached: dict[Hashable, _Cached] = {}
         self._earlier: dict[Hashable, _Cached] = {}
@@ -262,6 +265,13 @@ class Queries:
         """Return whether a query that the present function for L{cached} has used fails with this kind of error."""
         return any(isinstance(watch.error, kind) for watch in self._used)
 
+    def has_been_true(self, key: Hashable, condition: bool) -> bool:
+        """Return whether a condition is true now, or was in an earlier update. Functions for L{cached} cannot ask."""
+        self._conditions.add(key)
+        if condition:
+            self._were_true.add(key)
+        return key in self._were_true
+
     def cached(
         self, compute: Callable[Concatenate[Queries, P], T], key: Hashable, /, *arguments: P.args, **keywords: P.kwargs
     ) -> T:
@@ -298,7 +308,7 @@ class Queries:
         cancel(self._collecting)
         self.authorizer = authorizer
         self._used, self._earlier, self._cached = {}, self._cached, {}
-        self._needs = set()
+        self._needs, self._conditions = set(), set()
         if envoys_secrets != self.envoys_secrets:
             self.envoys_secrets, self._earlier = envoys_secrets, {}
 
@@ -346,6 +356,7 @@ class Queries:
     def stop_unused(self) -> Steps[None]:
         """End the queries that this update has not used."""
         self._earlier = {}
+        self._were_true &= self._conditions
         self._pending = sum(not watch.version and watch not in self._overdue for watch in self._used)
         for watch in self._subscribed.difference(self._used):
             self._subscribed.remove(watch)

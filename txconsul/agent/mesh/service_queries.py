@@ -119,6 +119,16 @@ def jwt_providers(queries: Queries, intentions: Sequence[Intention] | None) -> J
     return {name: config_entry(queries, JWTProviderConfigEntry, name, is_list=True) for name in names}
 
 
+def may_serve(queries: Queries, name: str, providers: JWTProviders) -> bool:
+    """
+    Return whether the JWT providers of a service's known intentions let it be served.
+
+    It begins only when all are known, since a caller could forge their headers with claims. A provider that a later
+    intention adds does not interrupt it.
+    """
+    return queries.has_been_true(("providers are known", name), all(one is not None for one in providers.values()))
+
+
 def gateway_services(queries: Queries, gateway: str) -> Sequence[GatewayService]:
     """The services that the entry of an ingress or terminating gateway matches."""
     request = ServiceSpecificRequest(datacenter=queries.datacenter, service_name=gateway)

@@ -11,7 +11,7 @@ Source: Envoy's API reference of C{CertificateValidationContext}; RE2's syntax.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from txconsul.connect.spiffe import escape_name
 from txconsul.records.mesh.intentions import ANY, Intention
@@ -33,11 +33,7 @@ def allowed_ids(
     @param intentions: those that may match, by precedence.
     @param domains: the trust domains by the names of the peers. The name of this cluster is empty.
     """
-    decisions: dict[str, dict[str, bool]] = {peer: {} for peer in domains}
-    for intention in intentions:
-        sources = decisions.get(intention.source_peer)
-        if sources is not None and ANY not in sources:
-            sources.setdefault(intention.source_name, allows_tcp(intention))
+    decisions = _decisions(intentions, domains)
     has_denial = not all(all(sources.values()) for sources in decisions.values())
     if default_allow and not has_denial and not denies_gateways(intentions, has_peers=len(domains) > 1):
         return None, []
@@ -64,6 +60,22 @@ def allowed_ids(
             others = ["ap", *(f"ns/{name}" for name in _other_names(["default"]))] if peer else ["agent"]
             patterns += [f"{start}{other}/.*$" for other in others]
     return [{"safe_regex": {"regex": pattern}} for pattern in patterns] or [_NOBODY], accepted
+
+
+def allows_any(intentions: Sequence[Intention], peer: str, *, default_allow: bool) -> bool:
+    """Return whether any service of a peer may connect."""
+    sources = _decisions(intentions, [peer])[peer]
+    return any(sources.values()) or (default_allow and ANY not in sources)
+
+
+def _decisions(intentions: Sequence[Intention], peers: Iterable[str]) -> dict[str, dict[str, bool]]:
+    """Return for each peer whether the sources that intentions name may connect."""
+    decisions: dict[str, dict[str, bool]] = {peer: {} for peer in peers}
+    for intention in intentions:
+        sources = decisions.get(intention.source_peer)
+        if sources is not None and ANY not in sources:
+            sources.setdefault(intention.source_name, allows_tcp(intention))
+    return decisions
 
 
 def _other_names(names: Collection[str]) -> list[str]:

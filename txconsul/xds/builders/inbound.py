@@ -7,23 +7,25 @@ Source: Consul's documentation of intentions and of C{mesh} entries; Envoy's API
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Sequence
+
+from msgspec.structs import replace
 
 from txconsul.connect.envoy_validation import changed_header_problem
 from txconsul.records.base import Record
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.mesh import MeshHTTPConfig
+from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
-from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids
+from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids, allows_any
 from txconsul.xds.builders.ambiguous_certificates import ambiguity_filters
 from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
 from txconsul.xds.builders.jwt_providers import JWTProviders, add_jwt_providers, jwt_filters
 from txconsul.xds.builders.path_normalization import dot_segment_filters, mesh_normalization
 from txconsul.xds.builders.rbac import denial_reason, rbac_rules
-from txconsul.xds.builders.secrets import downstream_tls
+from txconsul.xds.builders.secrets import add_roots, downstream_tls
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.output import Output
 
@@ -63,12 +65,31 @@ class Inbound(Record, frozen=True):
 
 def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
     """
-    The peers whose trust domain is valid and unique. A peer with the trust domain of this cluster or of another peer
-    could impersonate their services. Peers that have not sent their roots yet are left out, too.
+    Return the peers that have a valid trust domain of their own, and have sent their roots.
+
+    Several peerings may lead to one cluster. But a peer could also claim another's trust domain, to impersonate its
+    services. So only those roots count that all peerings with a trust domain have.
     """
-    claims = Counter([trust_domain, *(peer.trust_domain for peer in peers)])
     valid = [peer for peer in peers if _TRUST_DOMAIN.fullmatch(peer.trust_domain) and peer.root_pems]
-    return [peer for peer in valid if claims[peer.trust_domain] == 1]
+    common: dict[str, tuple[str, ...]] = {trust_domain: ()}
+    for peer in valid:
+        earlier = common.get(peer.trust_domain, peer.root_pems)
+        common[peer.trust_domain] = tuple([root for root in earlier if root in peer.root_pems])
+    return [replace(peer, root_pems=roots) for peer in valid if (roots := common[peer.trust_domain])]
+
+
+def add_inbound_roots(
+    out: Output, roots: IndexedCARoots, peers: Sequence[PeerTrust], protocol: str, intentions: Sequence[Intention]
+) -> str:
+    """
+    Add the secret that verifies the callers of a service, and return its name.
+
+    A TCP service lacks the roots of a peer without any allowed source. The handshake accepts a certificate if any of
+    its URIs is allowed, so that peer's CA could add one, and get what the service sends first.
+    """
+    if protocol not in HTTP_LIKE:
+        peers = [one for one in peers if allows_any(intentions, one.name, default_allow=out.options.default_allow)]
+    return add_roots(out, roots, peers)
 
 
 def inbound_filter_chain(

@@ -18,7 +18,7 @@ from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address, upstream_address
 from txconsul.xds.builders.custom_resources import LOCAL, PUBLIC_LISTENER, add_custom_listener
 from txconsul.xds.builders.filters import envoy_filter
-from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
+from txconsul.xds.builders.inbound import Inbound, add_inbound_roots, inbound_filter_chain, trusted_peers
 from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.rate_limits import limited_routes, rate_limit_filters
@@ -95,7 +95,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
             protocol=proxy.settings.protocol,
             intentions=intentions,
             leaf=LEAF,
-            roots=add_roots(out, proxy.roots, peers),
+            roots=add_inbound_roots(out, proxy.roots, peers, proxy.settings.protocol, intentions),
             peers={peer.name: peer.trust_domain for peer in peers},
             is_sidecar=True,
             rate_limit=rate_limit_filters(out, proxy.rate_limits, proxy.settings.protocol),

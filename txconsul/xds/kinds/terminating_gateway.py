@@ -24,7 +24,7 @@ from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.filters import tcp_proxy
-from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted_peers
+from txconsul.xds.builders.inbound import Inbound, add_inbound_roots, inbound_filter_chain, trusted_peers
 from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener, usable_server_names
 from txconsul.xds.builders.routes import (
@@ -121,7 +121,7 @@ def _add_service(
         jwt_providers=linked.jwt_providers,
         max_request_headers_kb=linked.max_request_headers_kb,
         leaf=linked_leaf_name(service.name),
-        roots=add_roots(out, roots, peers),
+        roots=add_inbound_roots(out, roots, peers, linked.protocol, linked.intentions),
         peers={peer.name: peer.trust_domain for peer in peers},
     )
     add_leaf(out, linked.leaf, inbound.leaf)

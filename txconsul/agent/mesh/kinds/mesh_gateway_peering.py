@@ -37,7 +37,7 @@ _SERVER_NAME = re.compile(r"server\.[a-z0-9_-]+\.peering\.[a-z0-9-]+\.consul")
 def collect_peering(queries: Queries, proxy: Proxy, limits: dict[str, int]) -> Steps[GatewayPeering]:
     """@param limits: for the clusters of exported services."""
     trust, mesh = proxy.roots.trust_domain, proxy.options.mesh
-    peers = verifiable_peers(trust, peers_of_service(queries, proxy.service.service, proxy.service.kind))
+    peers = trusted_peers(trust, peers_of_service(queries, proxy.service.service, proxy.service.kind))
     exported = []
     for name, consumers in queries.cached(_consumers, None).items():
         yield
@@ -60,13 +60,6 @@ def collect_peering(queries: Queries, proxy: Proxy, limits: dict[str, int]) -> S
         own_servers=queries.cached(_own_servers, None) if carries_servers else None,
         peer_servers=queries.cached(_peer_servers, None, trust) if carries_servers else {},
     )
-
-
-def verifiable_peers(trust: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
-    """Return the peers that a gateway trusts. Peerings with the same trust domain and roots count as one cluster."""
-    clusters = {(peer.trust_domain, frozenset(peer.root_pems)): peer for peer in peers}
-    domains = {peer.trust_domain for peer in trusted_peers(trust, [*clusters.values()])}
-    return [peer for peer in peers if peer.trust_domain in domains]
 
 
 def _consumers(queries: Queries) -> dict[str, list[str]]:

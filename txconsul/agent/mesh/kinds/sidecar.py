@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from txconsul.agent.mesh.peer_queries import peers_of_service
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import intentions_for, jwt_providers, leaf_certificate
+from txconsul.agent.mesh.service_queries import intentions_for, jwt_providers, leaf_certificate, may_serve
 from txconsul.agent.mesh.transparent_proxy import collect_outbound
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.steps import Steps
@@ -19,6 +19,8 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
     intentions = intentions_for(queries, config.destination_service_name, required=True)
     peers = peers_of_service(queries, config.destination_service_name)
     providers = queries.cached(jwt_providers, None, intentions)
+    if intentions is not None and not may_serve(queries, config.destination_service_name, providers):
+        intentions = None
     upstreams = []
     for upstream in config.upstreams or ():
         yield

@@ -10,6 +10,7 @@ from txconsul.agent.mesh.service_queries import (
     intentions_for,
     jwt_providers,
     leaf_certificate,
+    may_serve,
     service_subsets,
 )
 from txconsul.agent.mesh.upstreams import compiled_chain
@@ -33,7 +34,9 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:
         # The agent keeps a certificate until it expires, also if the token has lost its permission.
         if not queries.authorizer.may("write", "service", name):
             refused.append(name)
-        elif service := queries.cached(_linked_service, name, link):
+            continue
+        service = queries.cached(_linked_service, name, link)
+        if service is not None and may_serve(queries, name, service.jwt_providers):
             linked.append(service)
     return TerminatingGateway(proxy=proxy, linked=linked, refused=refused)
 
