@@ -118,8 +118,11 @@ class RefusedSnapshotTests(GroupCase):
         for host in (self.first, self.second):
             host.start(recovery=Wish("a", "b", "c"))
         self.clock.advance(SECONDS)
+        (successor,) = [host.consensus for host in (self.first, self.second) if host.consensus.is_leader]
+        successor.remove(self.leader.id)  # as autopilot does
         self.write(self.first, self.second)
         self.leader.start(recovery=Wish("a", "b", "c"))
+        successor.add_nonvoter(self.leader.id, f"{self.leader.id}:8300")
         self.clock.advance(SECONDS)
         self.assertEqual(self.leader.machine.words, [b"new"])
 
