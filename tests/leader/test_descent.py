@@ -115,6 +115,15 @@ class NewPrimaryTests(SourceTestCase):
         self.set_primary("dc1", two)
         self.assertEqual((self.statuses(WEB), self.lines("paused")), ([404] * 2, []))
 
+    def test_promotionPassedOn(self):
+        """A datacenter that has learned of a promotion from the old primary follows the new one without a pause."""
+        one, two, three = self.begin(3, **NO_MESH)
+        self.set_primary("dc3", three, one)
+        two.kill()
+        ask(three, "DELETE", WEB)
+        self.set_primary("dc3", two)
+        self.assertEqual((self.statuses(WEB), self.lines("paused")), ([404] * 3, []))
+
     def test_undoneWithoutList(self):
         """A promoted datacenter also keeps its writes if the old primary reports no list."""
         self.without_lists()

@@ -46,6 +46,7 @@ from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.state.descent import (
     IDENTITY_KEYS,
     PRIMARY_KEY,
+    ends_with_promotion_of,
     extends,
     primary_identity_key,
     stored_descent,
@@ -213,6 +214,8 @@ class VerifiedSource(ReplicationSource):
     def _is_newer(self, seen: SeenIdentity) -> bool | None:
         """Return whether a new primary continues the data here; None if nothing speaks for or against that."""
         own, other = self._known(), seen.identity
+        if other.descent == own.descent and ends_with_promotion_of(own.descent, self.datacenter):
+            return True  # the former primary has followed it first, and has passed its list on
         if (is_newer := extends(other.descent, own.descent)) is not None:
             return is_newer
         if self._is_first():

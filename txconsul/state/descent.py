@@ -32,9 +32,14 @@ def primary_identity_key(datacenter: str) -> str:
     return f"{IDENTITY_KEYS}primary/{datacenter}"
 
 
-def promotion_id(random: str, newest_token: int) -> str:
+def promotion_id(random: str, datacenter: str, newest_token: int) -> str:
     """Return the ID of a promotion. @param newest_token: see L{tokens_copied_until}."""
-    return f"{random}@{newest_token}"
+    return f"{random}/{datacenter}@{newest_token}"
+
+
+def ends_with_promotion_of(descent: Descent, datacenter: str) -> bool:
+    """Return whether the last ID names a datacenter. Those of earlier releases name none."""
+    return bool(descent) and f"/{datacenter}@" in descent[-1]
 
 
 def tokens_copied_until(id: str) -> int:

@@ -194,7 +194,7 @@ class LeaderDuties(ReportingMultiService):
 
     async def _prepare_takeover(self, agreement: PrimaryAgreement) -> None:
         newest_token = newest_replicated_token(self._server, agreement.stored_identity())
-        await agreement.store_promotion(promotion_id(self._environment.new_id(), newest_token))
+        await agreement.store_promotion(promotion_id(self._environment.new_id(), agreement.datacenter, newest_token))
         if self._settings.access:
             await self._acl_initialization.close_bootstrap()
 
