@@ -18,7 +18,7 @@ from twisted.internet.defer import DeferredLock
 
 from txconsul.agent.snapshots.storage import Storage, StorageFailed
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
-from txconsul.door.server_context import ServerContext, Term
+from txconsul.door.server_context import ServerContext
 from txconsul.errors import Corrupt
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
@@ -78,7 +78,7 @@ class SparedArchives:
 
     async def add(self, times: Iterable[int], own_since: int) -> None:
         """Spare more archives. @param own_since: the earliest time of the next archive."""
-        term = Term(self._server)
+        term = self._server.term
         async with self._lock:
             if (record := self._record()) is not None:
                 spared = sorted({*record.spared, *times})
