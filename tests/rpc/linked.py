@@ -44,7 +44,9 @@ class Links:
         self.given_up: list[str] = []
         self._under_way: list[tuple[str, Deferred[bytes]]] = []
 
-    def call(self, peer: Known, method: str, body: bytes, timeout: float, framed: bool) -> Deferred[bytes]:
+    def call(
+        self, peer: Known, method: str, body: bytes, timeout: float, framed: bool, blocks: bool = False
+    ) -> Deferred[bytes]:
         """See L{txconsul.rpc.pool.ConnectionPool}."""
         self.made.append((peer.address, method, body, timeout))
         there = self._agents.get(peer.address)

@@ -91,6 +91,21 @@ class Dialer:
         self._bind_address = bind_address
         self.on_tls_error: Callable[[Peer], object] = lambda peer: None
         self._refusals: dict[str, tuple[str, float]] = {}
+        #: The connections without TLS, with their datacenter and the function that replaces them.
+        self._plain: dict[_Plain, tuple[str, Callable[[], object]]] = {}
+
+    def on_settings_changed(self) -> None:
+        """Tell the owners of the connections without TLS to replace them, if new ones would have it."""
+        for connection, (datacenter, replace) in [*self._plain.items()]:
+            if self._secure(datacenter) is not None and self._plain.pop(connection, None):
+                replace()
+
+    def _forget(self, connection: _Plain) -> None:
+        self._plain.pop(connection, None)
+
+    def _on_plain_failed(self, reason: Failure, connection: _Plain) -> Failure:
+        self._forget(connection)
+        return reason
 
     def refusal(self, address: str) -> str:
         """
@@ -111,6 +126,7 @@ class Dialer:
         kind: FirstByte,
         protocol: IProtocol,
         on_progress: Callable[[bool], object] = lambda is_handshake: None,
+        on_tls_required: Callable[[], object] = lambda: None,
     ) -> Deferred[None]:
         """
         Open a connection, send the first byte, and connect C{protocol} to it.
@@ -118,6 +134,8 @@ class Dialer:
         @param kind: L{FirstByte.TLS_INSECURE} is for agents that have no certificate yet. It needs TLS, and no other
             byte is sent inside.
         @param on_progress: called with False when TCP is connected, and with True after the TLS handshake.
+        @param on_tls_required: called once if the connection has no TLS, and the settings now require it. A lasting
+            connection must then be replaced.
         @return: a Deferred firing when the protocol is connected, or failing with L{ServerUnreachable}. With TLS, it
             fires when this side has verified the other's certificate. The other side may still refuse this one later.
         """
@@ -134,10 +152,12 @@ class Dialer:
             return fail(ServerUnreachable(f"failed to get conn: address {peer.address}: missing port in address"))
         creator = self._secure(peer.datacenter)
         secured: _Secured | None = None
+        first: _Announcing
         if creator is None:
             if kind in _OUTSIDE_TLS:
                 return fail(ServerUnreachable("failed to get conn: TLS is not configured"))
-            first = _Announcing(bytes([kind]), protocol)
+            first = _Plain(bytes([kind]), protocol, self._forget)
+            self._plain[first] = peer.datacenter, on_tls_required
         else:
             outer, inner = (kind, b"") if kind in _OUTSIDE_TLS else (FirstByte.TLS, bytes([kind]))
             secured = _Secured(inner, protocol, self._network.clock, self._on_refused, peer, self.on_tls_error)
@@ -148,7 +168,9 @@ class Dialer:
         with names_of_members():
             connecting: Deferred[object] = network.connect(description, factory_for(lambda: first))
         connecting.addCallback(lambda _: on_progress(False))
-        if secured is not None:
+        if secured is None:
+            connecting.addErrback(self._on_plain_failed, first)
+        else:
             ready = secured.ready
             connecting.addErrback(secured.on_connect_failed).addCallback(lambda _: ready)
             connecting.addCallback(lambda _: on_progress(True))
@@ -173,6 +195,18 @@ class _Announcing(ProtocolSwitch):
         """Send the first byte, and hand the connection over."""
         self.transport.write(self._first_byte)
         self.hand_over(self._protocol)
+
+
+class _Plain(_Announcing):
+    """A connection without TLS, which reports its end."""
+
+    def __init__(self, first_byte: bytes, protocol: IProtocol, on_lost: Callable[[_Plain], object]) -> None:
+        super().__init__(first_byte, protocol)
+        self._on_lost = on_lost
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self._on_lost(self)
+        super().connectionLost(reason)
 
 
 @implementer(IHandshakeListener)

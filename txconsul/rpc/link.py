@@ -65,14 +65,16 @@ class PendingCall:
     @ivar response: the Deferred that the caller has.
     @ivar holder: is notified when the call is cancelled or times out.
     @ivar sequence: its number on the wire.
+    @ivar blocks: it is a blocking query, which its caller repeats after a lost connection.
     @ivar is_arriving: a part of its response has arrived since its last timeout.
     @ivar is_postponed: the rest of its response waits for other responses, which have timeouts of their own.
     """
 
-    __slots__ = ("body", "holder", "is_arriving", "is_postponed", "method", "over", "response", "sequence")
+    __slots__ = ("blocks", "body", "holder", "is_arriving", "is_postponed", "method", "over", "response", "sequence")
 
-    def __init__(self, method: str, body: bytes, sequence: int) -> None:
+    def __init__(self, method: str, body: bytes, sequence: int, blocks: bool = False) -> None:
         self.method = method
+        self.blocks = blocks
         self.body = body
         self.sequence = sequence
         self.over = self.is_arriving = self.is_postponed = False
@@ -95,6 +97,11 @@ class PendingCall:
         if not self.over:
             response, self.response = self.response, Deferred(self._on_cancelled)
             response.errback(Failure(CallStalled(self.response)))
+
+    def abort(self) -> None:
+        """End a call that was sent, as if its connection were lost."""
+        self._give_up()
+        self.fail(lost_error("the connection is replaced"))
 
     def on_timeout(self) -> float | None:
         if self.is_arriving or self.is_postponed:
@@ -261,6 +268,15 @@ class Link(ABC):
         if not self._has_calls():
             self.close()
 
+    def _replace(self) -> None:
+        """Move all calls to a new connection, except those that were sent and will soon end."""
+        if self._over:
+            return
+        blocking = [one for one in (self._sent_calls() if self.is_ready else ()) if one.blocks]
+        self.set_aside(resends=True)
+        self.retire()
+        TimeSlicer(self._pool.clock).run(map(PendingCall.abort, blocking))
+
     def yield_to(self, other: Link) -> None:
         """Retire a link that is not ready, and send its calls on another one."""
         waiting = self._waiting.take()
@@ -417,7 +433,8 @@ class Link(ABC):
 
     def _dial(self, kind: FirstByte, protocol: IProtocol) -> Deferred[None]:
         """@return: a Deferred firing after the attempt, also if it failed."""
-        connecting = self._connecting = self._pool.dialer.dial(self.peer, kind, protocol, self._on_progress)
+        dial = self._pool.dialer.dial
+        connecting = self._connecting = dial(self.peer, kind, protocol, self._on_progress, self._replace)
         return connecting.addCallbacks(self._on_connected, self._on_connect_failed)
 
     def _on_connected(self, _: None) -> None:

@@ -84,7 +84,13 @@ class ConnectionPool:
         self._grace_over = Alarm(clock, self._abort_retired)
 
     def call(
-        self, peer: Peer, method: str, body: bytes, timeout: float = CALL_TIMEOUT, framed: bool = False
+        self,
+        peer: Peer,
+        method: str,
+        body: bytes,
+        timeout: float = CALL_TIMEOUT,
+        framed: bool = False,
+        blocks: bool = False,
     ) -> Deferred[bytes]:
         """
         Call a method.
@@ -93,9 +99,10 @@ class ConnectionPool:
         @param timeout: in seconds, including the connection. It is extended while a long response arrives.
         @param framed: send it in a frame. The server must have announced L{frames<txconsul.rpc.frames>}, and the body
             must fit into one.
+        @param blocks: it is a blocking query, so it may fail with L{CallLost} when its connection must be replaced.
         @return: a Deferred of the response's body. For its failures, see the module. Cancelling it aborts the call.
         """
-        pending_call = PendingCall(method, body, next(self._sequence))
+        pending_call = PendingCall(method, body, next(self._sequence), blocks)
         if self._stopping is not None:
             pending_call.fail(ServerUnreachable("rpc error: shutdown"))
             return pending_call.response

@@ -79,7 +79,9 @@ _RESOLVING = frozenset(method.name for method in (tokens.token, queries.resolve_
 class Calls(Protocol):
     """Sends calls. L{txconsul.rpc.pool.ConnectionPool} implements it."""
 
-    def call(self, peer: Peer, method: str, body: bytes, timeout: float, framed: bool) -> Deferred[bytes]:
+    def call(
+        self, peer: Peer, method: str, body: bytes, timeout: float, framed: bool, blocks: bool = False
+    ) -> Deferred[bytes]:
         """See L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
     def watch_during(self, peer: Peer, framed: bool, operation: Deferred[Any]) -> Deferred[Any]:
@@ -309,8 +311,9 @@ class Forwarder:
             body = row.request.encode_typed(request, context.token, b"" if read is None else read.validator)
         else:
             body = row.request.encode(request, context.token)
-        timeout = self._timeout(request)
-        response = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX)
+        timeout, options = self._timeout(request), getattr(request, "options", None)
+        blocks = options is not None and options.min_query_index > 0 and is_read(METHODS[method], request)
+        response = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX, blocks)
         decode, arguments = _raw_reply if type(context) is Relayed else self._decode_reply, (row, request, read)
         response.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
         if not framed and method == transfer_leader.name:

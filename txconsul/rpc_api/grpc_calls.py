@@ -118,7 +118,8 @@ class GRPCCalls:
         channel = self._current.get(peer)
         if channel is None or not channel.accepts_calls:
             channel = self._current[peer] = Channel(self._clock, self._metrics, partial(self._on_closed, peer))
-            self._dialing[channel] = dialing = self._dialer.dial(peer, FirstByte.GRPC, channel)
+            dialing = self._dialer.dial(peer, FirstByte.GRPC, channel, on_tls_required=partial(_retire, channel))
+            self._dialing[channel] = dialing
             dialing.addErrback(self._on_unreachable, channel)
         return channel
 
@@ -132,6 +133,15 @@ class GRPCCalls:
             del self._current[peer]
         if not channel.connected:
             dialing.cancel()
+
+
+def _retire(channel: Channel) -> None:
+    """Start no more calls on a channel, and end its reads, which are repeated. It closes when it is idle."""
+    channel.accepts_calls = False
+    for call in [*channel.streams.values()]:
+        if isinstance(call.listener, _Response) and call.listener.is_read and call.number in channel.streams:
+            call.cancel()
+            call.listener.ended(CallLost("the connection is replaced"))
 
 
 def _metadata(request: Record, token: str) -> list[tuple[str, str]]:
@@ -157,6 +167,7 @@ class _Response:
     def __init__(self, row: _Row) -> None:
         self.result: Deferred[object] = Deferred(self._cancel)
         self._row = row
+        self.is_read = row.has_index
         self._message = b""
 
     def received(self, message: bytes) -> None:

@@ -197,7 +197,7 @@ class OwnPort(Service):
 
     def _dial(self, address: str, protocol: IProtocol, on_progress: Callable[[bool], object]) -> Deferred[None]:
         peer = Peer(address, address, self._configuration.datacenter)
-        return self._dialer.dial(peer, FirstByte.RAFT, protocol, on_progress)
+        return self._dialer.dial(peer, FirstByte.RAFT, protocol, on_progress, self.raft.reconnect)
 
     # ---- start and stop ----
 

@@ -87,7 +87,8 @@ class Connections:
         if channel is None or not channel.accepts_calls:
             channel = self._current[_place(server)] = Channel(self._clock, self._metrics, self._on_closed)
             peer = Peer(server.short_name, server.address, server.datacenter)
-            dialing = self._dialer.dial(peer, FirstByte.GRPC, channel)
+            replace = partial(channel.abort, CallLost("the connection is replaced"))
+            dialing = self._dialer.dial(peer, FirstByte.GRPC, channel, on_tls_required=replace)
             self._channels[channel] = (server, dialing)
             dialing.addErrback(partial(self._on_unreachable, channel))
         return channel.call(events.PATH, server.address, message, listener)

@@ -92,6 +92,7 @@ class AppendPipeline:
         self._dialling: Deferred[None] | None = None
         self._connecting = False
         self._connection: _Connection | None = None
+        self._is_retired = False  # the connection gets no more requests
         self._failures = 0
         self._not_before = float("-inf")
 
@@ -118,6 +119,12 @@ class AppendPipeline:
         self._alarm.close()
         self._on_response = lambda *_: None  # it refers to the owner
 
+    def reconnect(self) -> None:
+        """Replace the connection after its last response. Further requests wait for the new one."""
+        self._is_retired = self._connecting or self._connection is not None
+        if self._connection is not None:
+            self._send_queued(False)
+
     def replace_if_silent(self, since: float) -> None:
         """Give up the connection if it has made no progress since a time."""
         if self._connection is not None and self._progress_at <= since:
@@ -131,7 +138,7 @@ class AppendPipeline:
         self._in_flight.clear()
         self._waiting.clear()
         self._attempt += 1
-        self._connecting = False
+        self._connecting = self._is_retired = False
         dialling, self._dialling = self._dialling, None
         if dialling is not None:
             dialling.cancel()
@@ -198,10 +205,16 @@ class AppendPipeline:
         """Send queued requests. With C{progress}, the timeout for the next response starts again."""
         waiting, in_flight, connection = self._waiting, self._in_flight, self._connection
         assert connection is not None
+        if self._is_retired and not in_flight:
+            queued = [*waiting]
+            self.close()
+            for message in queued:
+                self.send(self.address, message)
+            return
         if not in_flight:
             progress = True
-        now = self._clock.seconds()
-        while waiting and len(in_flight) < IN_FLIGHT_MAX and not (in_flight and now < in_flight[-1][1] + self._spacing):
+        now, room = self._clock.seconds(), 0 if self._is_retired else IN_FLIGHT_MAX
+        while waiting and len(in_flight) < room and not (in_flight and now < in_flight[-1][1] + self._spacing):
             message = waiting.popleft()
             data = self._encode(message)
             in_flight.append((message, now, len(data)))

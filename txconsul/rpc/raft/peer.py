@@ -89,6 +89,11 @@ class RaftPeer:
         for pipeline in (self._heartbeats, self._spare, self._appends, self._calls):
             pipeline.end()
 
+    def reconnect(self) -> None:
+        """Replace each connection after its last response."""
+        for pipeline in (self._heartbeats, self._spare, self._appends, self._calls):
+            pipeline.reconnect()
+
     def remove_metrics(self) -> None:
         """Remove the series of this server."""
         for instrument in (self._heartbeat_times, self._append_times, self._entries):

@@ -154,6 +154,11 @@ class RaftTransport:
         for responder in list(self.responders):
             responder.abort()
 
+    def reconnect(self) -> None:
+        """Replace the persistent connections to all servers. No request is lost, and snapshots go on."""
+        for peer in [*self._peers.values()]:
+            peer.reconnect()
+
     # ---- sending ----
 
     def send(self, to: str, address: str, message: Message) -> None:

@@ -116,6 +116,7 @@ class ClusterParts:
             # The limits are for listeners only, and their wrapper would hide that a network is an IServerNetwork.
             network_to=lambda peer: unlimited.wan_calls if self._is_on_wan_link(peer) else links.rpc,
         )
+        self.tls.listen(self.dialer.on_settings_changed)
         rng = environment.fork_random()
         self.routing = Routing(
             configuration,
