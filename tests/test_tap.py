@@ -16,6 +16,7 @@ from twisted.python.usage import UsageError
 from twisted.scripts.twistd import ServerOptions
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.net.tls.issued import CA, certificate_pem
 from txconsul import tap
 from txconsul.agent.listeners.http import ui_url
 from txconsul.configuration import AGENT_FLAGS, agent_flags
@@ -52,11 +53,12 @@ class OptionsTests(SynchronousTestCase):
         for arguments in ([], ["-server", "-read-replica"]):
             self.assertFalse(self.options(*arguments).configuration.bootstrap)
 
-    def startElsewhere(self, *old_files: str) -> tuple[Path, Options]:
+    def startElsewhere(self, *old_files: str, hcl: str = "") -> tuple[Path, Options]:
         """Start with relative paths as under C{twistd --rundir=run}. Return the first directory, and the options."""
         directory = Path(self.mktemp()).resolve()
         (directory / "run/data/services").mkdir(parents=True)
-        (directory / "a.hcl").write_text('data_dir = "data"')
+        (directory / "a.hcl").write_text(f'data_dir = "data" {hcl}')
+        (directory / "ca.pem").write_bytes(certificate_pem(CA[0]))
         for name in old_files:
             (directory / name).touch()
         self.patch(tap, "process_status", Mock())
@@ -72,6 +74,14 @@ class OptionsTests(SynchronousTestCase):
         """The agent and its reloads keep their files after twistd has changed the working directory."""
         directory, options = self.startElsewhere()
         self.assertEqual({options.configuration.data_dir, options.reread().data_dir}, {str(directory / "data")})
+
+    def test_tlsFilesInFirstDirectory(self) -> None:
+        """A reload finds the TLS files where the start has found them."""
+        hcl = 'tls { defaults { ca_file = "ca.pem" } } external_checks { ca_file = "ca.pem" }'
+        directory, options = self.startElsewhere(hcl=hcl)
+        for one in options.configuration, options.reread():
+            sections = (one.tls.internal_rpc, one.tls.https, one.tls.grpc, one.external_checks)
+            self.assertEqual({section.ca_file for section in sections}, {str(directory / "ca.pem")})
 
     def test_filesInRunDirectory(self) -> None:
         """The files that an earlier release has written below the new directory stay in use, with a warning."""

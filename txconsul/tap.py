@@ -41,6 +41,7 @@ from txconsul.agent.logs.twist import TwistLogs
 from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.configuration.own_files import DATA_FILES
+from txconsul.configuration.tls import resolve_tls_paths
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import FlagError, HelpRequested, UnknownFlag, defaults_text
 from txconsul.language.go.quote import quote
@@ -110,9 +111,13 @@ class Options(dict[str, object]):
         self.configuration = configuration
 
     def resolve_paths(self, directory: str) -> None:
-        """Make the paths of the configuration files and of the data absolute, after C{twistd} has left a directory."""
-        flags, files = self._flags, tuple(os.path.join(directory, path) for path in self.configuration.files)
-        self.configuration = configuration = msgspec.structs.replace(self.configuration, files=files)
+        """Make the paths of configuration files, TLS files and data absolute, after C{twistd} has left a directory."""
+        flags, configuration = (
+            replace(self._flags, directory=directory),
+            resolve_tls_paths(self.configuration, directory),
+        )
+        files = tuple(os.path.join(directory, path) for path in configuration.files)
+        self.configuration = configuration = msgspec.structs.replace(configuration, files=files)
         flags = replace(flags, config_files=tuple(os.path.join(directory, path) for path in flags.config_files))
         data_dir, other = Path(directory, configuration.data_dir), Path(configuration.data_dir).resolve()
         if configuration.data_dir and data_dir.resolve() != other:

@@ -20,6 +20,7 @@ from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.configuration.host.info import HostInfo
 from txconsul.configuration.sources import collect
 from txconsul.configuration.start_validation import validate_for_start
+from txconsul.configuration.tls import resolve_tls_paths
 from txconsul.configuration.validation import validate
 from txconsul.errors import ConfigurationError, mask_secrets
 
@@ -61,7 +62,7 @@ def load(
     host = host or HostInfo()
     sources = collect(flags, defaults or {}, settings, received)
     configuration, values = build(sources, flags.dev, host)
-    configuration = msgspec.structs.replace(configuration, plugins=tuple(plugins))
+    configuration = resolve_tls_paths(msgspec.structs.replace(configuration, plugins=tuple(plugins)), flags.directory)
     validate(configuration, values, host)
     if for_start:
         validate_for_start(configuration)

@@ -43,6 +43,7 @@ class AgentFlags:
     @ivar hcl: fragments given with C{-hcl}.
     @ivar warnings: about flags of older versions.
     @ivar rest: arguments after the flags.
+    @ivar directory: where relative paths of TLS files start; empty for the working directory.
     """
 
     values: dict[str, object] = field(default_factory=dict)
@@ -53,6 +54,7 @@ class AgentFlags:
     hcl: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     rest: tuple[str, ...] = ()
+    directory: str = ""
 
 
 _CONFIG_FILES = "config-files"

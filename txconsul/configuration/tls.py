@@ -6,6 +6,12 @@ Source: the C{tls} section of Consul's "Agent configuration file reference".
 
 from __future__ import annotations
 
+import os
+from typing import Any
+
+from msgspec.structs import replace
+
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.sections.cluster import TLS, TLSProtocol
 from txconsul.records.config_entry.tls import unknown_curve_problem
@@ -55,6 +61,20 @@ def build_tls(values: MergedValues, is_secured: bool) -> TLS:
     )
     automatic = is_secured or values.flag("auto_encrypt.tls") or values.flag("auto_config.enabled")
     return TLS(automatic=automatic, internal_rpc=internal, https=https, grpc=grpc)
+
+
+def resolve_tls_paths(configuration: AgentConfiguration, directory: str) -> AgentConfiguration:
+    """Return the configuration with the relative paths of certificates and keys below a directory, if one is given."""
+
+    def resolve(section: Any) -> Any:
+        paths = {key: getattr(section, key, "") for key in ("ca_file", "ca_path", "cert_file", "key_file")}
+        return replace(section, **{key: os.path.join(directory, path) for key, path in paths.items() if path})
+
+    if not directory:
+        return configuration
+    tls = configuration.tls
+    tls = replace(tls, internal_rpc=resolve(tls.internal_rpc), https=resolve(tls.https), grpc=resolve(tls.grpc))
+    return replace(configuration, tls=tls, external_checks=resolve(configuration.external_checks))
 
 
 def _build_protocol(
