@@ -213,7 +213,7 @@ class AutomaticCertificate(ReportingMultiService):
         self._tls = tls
         self._request = request
         self._signing_context = signing_context
-        self._changed = changed
+        self._changed = tls.on_ca_removed = changed
         self._stored = stored
         self._acceptance = acceptance
         self._signed: SignedResponse | None = None

@@ -24,7 +24,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.cluster import TLSProtocol
 from txconsul.door.agent_context import Introduction
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
-from txconsul.net.tls.chains import authority_store
+from txconsul.net.tls.chains import current_store
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.curves import curves_problem
@@ -34,6 +34,10 @@ from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.transports.context import AgentIdentity, MutualTLS, Peers
 
 
+def _digest(certificate: crypto.X509) -> bytes:
+    return certificate.digest("sha256")
+
+
 class InternalTLS:
     """
     The TLS settings for connections to servers, and for this agent's own server port.
@@ -41,6 +45,7 @@ class InternalTLS:
     @ivar incoming: for the server port; None without a certificate.
     @ivar insecure: the same for agents that have no certificate yet, without a client certificate (byte 7).
     @ivar is_mutual: whether a transport uses L{mutual}.
+    @ivar on_ca_removed: called when a reload has changed the CAs of L{issued_identity}.
     """
 
     _log = Logger("txconsul.agent")
@@ -49,8 +54,11 @@ class InternalTLS:
 
     def __init__(self, configuration: AgentConfiguration) -> None:
         """@raise TLSUnusable: a file or a setting is invalid."""
-        self._issued = ANONYMOUS
+        self._own = self._issued = self._received = ANONYMOUS
         self._received_server_cas: tuple[crypto.X509, ...] = ()
+        #: The digests of the CAs that reloads have removed. They are not trusted although the servers have sent them.
+        self._removed_cas: set[bytes] = set()
+        self.on_ca_removed: Callable[[], object] = lambda: None
         self._received_verify_name = False
         self._mesh: tuple[crypto.X509, ...] = ()
         self._agents_mesh: tuple[crypto.X509, ...] = ()
@@ -77,9 +85,15 @@ class InternalTLS:
 
         def apply() -> None:
             self._configuration = configuration
+            before = self._removed_cas
+            known = before | set(map(_digest, self._own.trusted or self._received_server_cas))
+            # Without any CA, every server would be accepted.
+            self._removed_cas = known - set(map(_digest, own.trusted)) if own.trusted else set()
             self._own = own
             self._update_options()
             self._check_own_name()
+            if self._removed_cas != before:
+                self.on_ca_removed()
 
         return apply
 
@@ -116,8 +130,8 @@ class InternalTLS:
             client requests.
         @param verify_server_hostname: whether to verify the servers' names.
         """
-        self._issued = issued
-        self._received_server_cas = tuple(servers) or issued.trusted
+        self._received = issued
+        self._received_server_cas = tuple(servers)
         self._received_verify_name = verify_server_hostname
         self._update_options()
 
@@ -138,6 +152,11 @@ class InternalTLS:
     def _update_options(self) -> None:
         settings = self._configuration.tls.internal_rpc
         version, suites, curves = settings.tls_min_version, settings.tls_cipher_suites, settings.curves
+        removed = [one for one in self._received_server_cas if _digest(one) in self._removed_cas]
+        self._issued = self._received._replace(
+            trusted=tuple(one for one in self._received.trusted if one not in removed)
+        )
+        server_cas = [one for one in self._received_server_cas or self._issued.trusted if one not in removed]
         presented = self._own if self._own.chain else self._issued
         presented = presented._replace(trusted=(*self._own.trusted, *self._issued.trusted, *self._mesh))
         self.incoming = self.insecure = None
@@ -155,7 +174,7 @@ class InternalTLS:
                 presented, verify_incoming=False, protocols=(), min_version=version, cipher_suites=suites, curves=curves
             )
         caller = self._issued if self._issued.chain else self._own
-        caller = caller._replace(trusted=(*self._own.trusted, *self._received_server_cas))
+        caller = caller._replace(trusted=(*self._own.trusted, *server_cas))
         # An agent without a certificate may not have the CA's certificate yet.
         self._client = ClientTLS(
             caller,
@@ -178,7 +197,6 @@ class InternalTLS:
         )
         self._mutual = self._mutual_settings(verify_names=self.verify_server_hostname)
         self._remote_servers: MutualSettings | None = None
-        self._authorities = authority_store(self._own.trusted, crypto.X509StoreFlags.PARTIAL_CHAIN)
         self._trusted = self._mutual.trusted("datacenter")
         self._notify()
 
@@ -316,7 +334,7 @@ class InternalTLS:
             return f"its certificate is not valid for {name}"
         try:  # the service mesh CA issues certificates for clients only
             crypto.X509StoreContext(
-                self._authorities, certificate, connection.get_peer_cert_chain()
+                current_store(self._own.trusted), certificate, connection.get_peer_cert_chain()
             ).verify_certificate()
         except crypto.X509StoreContextError as error:
             return f"its certificate is not from a CA for servers: {error}"

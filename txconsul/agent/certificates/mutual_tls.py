@@ -19,8 +19,9 @@ from zope.interface import implementer
 
 from txconsul.connect.certificate_parsing import BadCertificate, extension, uris_of
 from txconsul.connect.spiffe import AgentID, BadSpiffeID, SpiffeID, parse_spiffe_id
+from txconsul.net.tls.authorities import CurrentAuthorities
 from txconsul.net.tls.certificates import Identity
-from txconsul.net.tls.chains import BOTH_USAGES, NEEDS_BOTH_USAGES, authority_store, verified_chain
+from txconsul.net.tls.chains import BOTH_USAGES, NEEDS_BOTH_USAGES, current_store, verified_chain
 from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.errors import set_untrusted, verify_callback
 from txconsul.transports.context import Peers
@@ -78,11 +79,15 @@ class MutualSettings:
         self._curves = curves
         self._protocols = protocols
         self._contexts: dict[Peers, SSL.Context] = {}
+        self._authorities = CurrentAuthorities(self.trusted("datacenter"))
         #: The connections whose chains have one of the agents' CAs.
         self._of_agents_ca: WeakSet[SSL.Connection] = WeakSet()
 
     def context(self, peers: Peers) -> SSL.Context:
         """Return the context for both directions. @raise TLSUnusable: there is no certificate."""
+        if self._authorities.is_outdated:
+            self._contexts.clear()
+            self._authorities = CurrentAuthorities(self.trusted("datacenter"))
         if peers not in self._contexts:
             context = server_options(
                 self._own._replace(trusted=self.trusted(peers)),
@@ -105,7 +110,7 @@ class MutualSettings:
 
     def verify_peer(self, peers: Peers, presented: Sequence[bytes]) -> None:
         """Check a peer's certificates without a handshake. @raise ValueError: they are refused."""
-        chain = verified_chain(presented, authority_store(self.trusted(peers), crypto.X509StoreFlags.PARTIAL_CHAIN))
+        chain = verified_chain(presented, current_store(self.trusted(peers)))
         try:
             problem = self._peer_problem(peers, chain[0], not self._agents_cas.isdisjoint(chain))
         except (BadCertificate, BadSpiffeID) as invalid:

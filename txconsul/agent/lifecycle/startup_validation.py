@@ -19,6 +19,7 @@ from typing import Any, cast
 import msgspec
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.certificates.refusals import refused_certificates
 from txconsul.agent.links import TransportFileError, has_wan_link, make_links
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.local.check_settings import check_environment, check_limits
@@ -195,6 +196,12 @@ def _unusable(configuration: AgentConfiguration) -> Iterator[str]:
         yield from [f"a destination of snapshot_agent: {one}" for one in problems_of(configuration.snapshot_agent)]
 
 
+def _check_certificates(configuration: AgentConfiguration, _: INetwork, warn: Callable[[str], object]) -> None:
+    validate_tls(configuration)
+    for path, cause in refused_certificates(configuration):
+        warn(f"cert_file {path}: OpenSSL, which txconsul uses, refuses this certificate, since {cause}. Replace it")
+
+
 def _check_pid_file(configuration: AgentConfiguration, *_: object) -> None:
     _check_file_path("pid_file", configuration.pid_file, configuration.data_dir)
 
@@ -243,7 +250,7 @@ _RULES: Rules = (
 )
 #: Rules that depend on files and users of the machine.
 _MACHINE_RULES: Rules = (
-    ((), lambda configuration, *_: validate_tls(configuration)),
+    ((), _check_certificates),
     ((), _check_invitation),
     (("pid_file",), _check_pid_file),
     (("unix_sockets.user", "unix_sockets.group"), _check_socket_owner),

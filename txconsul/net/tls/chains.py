@@ -11,6 +11,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from OpenSSL import crypto
 
+from txconsul.net.tls.authorities import CurrentAuthorities
+
 #: The most certificates that a peer may present.
 CHAIN_MAX = 32
 BOTH_USAGES = frozenset({ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH})
@@ -25,6 +27,11 @@ def authority_store(authorities: Iterable[crypto.X509], flags: int) -> crypto.X5
     for authority in authorities:
         store.add_cert(authority)
     return store
+
+
+def current_store(authorities: Iterable[crypto.X509]) -> crypto.X509Store:
+    """Return a store that trusts these CAs as a handshake would now."""
+    return authority_store(CurrentAuthorities(authorities).certificates, crypto.X509StoreFlags.PARTIAL_CHAIN)
 
 
 def verified_chain(presented: Sequence[bytes], store: crypto.X509Store) -> list[x509.Certificate]:

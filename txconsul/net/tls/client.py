@@ -21,6 +21,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import error_text
+from txconsul.net.tls.authorities import CurrentAuthorities
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.contexts import (
     UNLIMITED,
@@ -66,27 +67,36 @@ class ClientTLS:
         @param legacy_servers: accept TLS 1.2 without RFC 5746, and never renegotiate, as Go does.
         @raise TLSUnusable: a version or cipher suite is unknown, or none of the curves can be used.
         """
-        options = version_arguments(min_version)
-        if verify:
-            options["trustRoot"] = trust_root(identity) if identity.trusted else platformTrust()
-        self._verify = verify
+
+        def create(authorities: CurrentAuthorities) -> SSL.Context:
+            options = version_arguments(min_version)
+            if verify:
+                options["trustRoot"] = trust_root(authorities) if identity.trusted else platformTrust()
+            context = CertificateOptions(**options, enableSessionTickets=resume).getContext()
+            if verify and not identity.trusted and (file := extra_authorities_file()):
+                context.load_verify_locations(file)
+            if legacy_servers:
+                context.set_options(SSL.OP_LEGACY_SERVER_CONNECT | SSL.OP_NO_RENEGOTIATION)
+            identity.load_into(context)
+            key_exchange_limits(cipher_suites, curves).apply(context)
+            limits.apply(context)
+            if verify:
+                context.set_verify(SSL.VERIFY_PEER, verify_callback)
+                trust_partial_chains(context)
+                store = context.get_cert_store()
+                if now is not None and store is not None:
+                    store.set_time(datetime.fromtimestamp(now, UTC))
+            context.set_info_callback(_info_callback)
+            return context
+
+        self._create = create
+        self._verify, self._resume = verify, resume
         self._protocols = list(protocols)
-        self._sessions = ClientSessions() if resume else None
-        self._context = CertificateOptions(**options, enableSessionTickets=resume).getContext()
-        if verify and not identity.trusted and (authorities := extra_authorities_file()):
-            self._context.load_verify_locations(authorities)
-        if legacy_servers:
-            self._context.set_options(SSL.OP_LEGACY_SERVER_CONNECT | SSL.OP_NO_RENEGOTIATION)
-        identity.load_into(self._context)
-        key_exchange_limits(cipher_suites, curves).apply(self._context)
-        limits.apply(self._context)
-        if verify:
-            self._context.set_verify(SSL.VERIFY_PEER, verify_callback)
-            trust_partial_chains(self._context)
-            store = self._context.get_cert_store()
-            if now is not None and store is not None:
-                store.set_time(datetime.fromtimestamp(now, UTC))
-        self._context.set_info_callback(_info_callback)
+        self._renew(CurrentAuthorities(identity.trusted, now))
+
+    def _renew(self, authorities: CurrentAuthorities) -> None:
+        self._context, self._sessions = self._create(authorities), ClientSessions() if self._resume else None
+        self._authorities = authorities
 
     def creator(self, name: str | None) -> _Creator:
         """
@@ -94,6 +104,8 @@ class ClientTLS:
 
         @param name: the host name or address that the certificate must have; None for any.
         """
+        if self._authorities.is_outdated:
+            self._renew(CurrentAuthorities(self._authorities.certificates))
         return _Creator(self._context, name, self._verify, self._protocols, self._sessions)
 
 

@@ -17,6 +17,7 @@ from twisted.internet.interfaces import IOpenSSLServerConnectionCreator, IProtoc
 from twisted.internet.ssl import Certificate, CertificateOptions, TLSVersion, trustRootFromCertificates
 from zope.interface import implementer
 
+from txconsul.net.tls.authorities import CurrentAuthorities
 from txconsul.net.tls.certificates import Identity, TLSUnusable
 from txconsul.net.tls.curves import limit_curves
 from txconsul.net.tls.errors import verify_callback
@@ -130,13 +131,13 @@ def server_options(
     if not identity.chain:
         raise TLSUnusable("TLS needs both cert_file and key_file")
     options, limits = version_arguments(min_version), key_exchange_limits(cipher_suites, curves)
-    if verify_incoming:
-        if not identity.trusted:
-            raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names a CA")
-        options["trustRoot"] = trust_root(identity)
+    if verify_incoming and not identity.trusted:
+        raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names a CA")
+    trusted = identity.trusted if verify_incoming else ()
 
-    def create(verify: _Verify) -> CertificateOptions:
-        certificate_options = CertificateOptions(**options, enableSessionTickets=resume)
+    def create(verify: _Verify, authorities: CurrentAuthorities) -> CertificateOptions:
+        roots = {"trustRoot": trust_root(authorities)} if verify_incoming else {}
+        certificate_options = CertificateOptions(**options, **roots, enableSessionTickets=resume)
         context = certificate_options.getContext()
         identity.load_into(context)
         limits.apply(context)
@@ -147,24 +148,28 @@ def server_options(
             trust_partial_chains(context)
         return certificate_options
 
-    return _ResumingOptions(create) if resume else create(verify_callback)
+    return _ResumingOptions(create, trusted) if resume else create(verify_callback, CurrentAuthorities(trusted))
 
 
 class _ResumingOptions(CertificateOptions):
     """Only the context that has issued a ticket can decrypt it. So a new context ends all sessions."""
 
-    def __init__(self, create: Callable[[_Verify], CertificateOptions]) -> None:
+    def __init__(
+        self, create: Callable[[_Verify, CurrentAuthorities], CertificateOptions], trusted: Sequence[crypto.X509]
+    ) -> None:
         super().__init__()
+        self._trusted = trusted
         self._create = create
         self._renew()
 
     def _renew(self) -> None:
         self._lifetime = SessionLifetime()
-        self._current = self._create(partial(_verify_for, self._lifetime))
+        self._authorities = CurrentAuthorities(self._trusted)
+        self._current = self._create(partial(_verify_for, self._lifetime), self._authorities)
         self.certificate = self._current.certificate
 
     def getContext(self) -> SSL.Context:
-        if self._lifetime.is_over:
+        if self._lifetime.is_over or self._authorities.is_outdated:
             self._renew()
         return self._current.getContext()
 
@@ -198,9 +203,9 @@ def trust_partial_chains(context: SSL.Context) -> None:
     store.set_flags(crypto.X509StoreFlags.PARTIAL_CHAIN)
 
 
-def trust_root(identity: Identity) -> object:
-    """The authorities of an identity, for L{CertificateOptions}."""
-    return trustRootFromCertificates([Certificate(certificate) for certificate in identity.trusted])
+def trust_root(authorities: CurrentAuthorities) -> Any:
+    """Return the authorities in the form for L{CertificateOptions}."""
+    return trustRootFromCertificates([Certificate(certificate) for certificate in authorities.certificates])
 
 
 def version_arguments(min_version: str) -> dict[str, Any]:

@@ -11,10 +11,11 @@ Source: RFC 8446, section 4.6.1; RFC 5077.
 from __future__ import annotations
 
 import time
-from calendar import timegm
 from collections.abc import Hashable, Iterable
 
 from OpenSSL import SSL, crypto
+
+from txconsul.net.tls.authorities import expiry_of
 
 #: The longest time from a full handshake to one that resumes its session.
 SESSION_SECONDS_MAX = 3600.0
@@ -32,9 +33,7 @@ class SessionLifetime:
 
     def limit_to(self, certificate: crypto.X509) -> None:
         """End when this certificate expires, at the latest."""
-        text = certificate.get_notAfter() or b"19700101000000Z"
-        fields = (int(text[:4]), *(int(text[at : at + 2]) for at in range(4, 14, 2)))
-        self._end = min(self._end, timegm(fields))
+        self._end = min(self._end, expiry_of(certificate))
 
     @property
     def is_over(self) -> bool:

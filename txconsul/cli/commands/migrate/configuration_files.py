@@ -9,6 +9,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 from twisted.internet.task import Clock
 
+from txconsul.agent.certificates.refusals import refused_certificates
 from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, parse
 from txconsul.agent.joining.discovery import is_discovered
 from txconsul.agent.joining.provider_plugins import find_provider
@@ -38,6 +39,9 @@ def check_files(paths: Sequence[str]) -> tuple[AgentConfiguration | None, Proble
     for key, entries in (("retry_join", configuration.retry_join), ("retry_join_wan", configuration.retry_join_wan)):
         for entry in filter(is_discovered, entries):
             problems += [replace(problem, kind=_KIND, name=key) for problem in _auto_join_problems(entry)]
+    for path, cause in refused_certificates(configuration):
+        refusal = fails(f"OpenSSL, which txconsul uses, refuses it, since {cause}.", "Issue a new one before you move.")
+        problems.append(replace(refusal, kind="certificate", name=path))
     return configuration, problems
 
 
