@@ -190,6 +190,7 @@ class RaftWorld:
         while self.clock.now < deadline and (self._write_count() < written + 5 or self._laggards()):
             self._run(min(self.clock.now + 0.3, deadline))
             for server in self.servers.values():
+                server.disk.failing = False  # that has not stopped a server which only receives snapshots
                 self._restart(server)
             if self._write_count() >= written + 5:
                 for client in self.clients:
