@@ -74,6 +74,7 @@ class MockOpenID:
     @ivar coding: the C{Content-Encoding} of all responses; in capitals, gzip in two parts.
     @ivar is_chunked: responses have no length.
     @ivar has_firewall: requests without a C{User-Agent} are refused.
+    @ivar dropped: paths; for each, one request gets no response, and its connection is reset.
     @ivar reuses_codes: a fault that the servers must not depend on.
     """
 
@@ -95,7 +96,7 @@ class MockOpenID:
 
     def reset(self):
         """End all faults."""
-        self.claims, self.responses = {}, {}
+        self.claims, self.responses, self.dropped = {}, {}, []
         self.key, self.algorithm = rsa_key(), "RS256"
         self.secret_in, self.reuses_codes, self.delay = "header", False, 0.0
         self.userinfo, self.userinfo_signer, self.client_refusal = {}, None, (401, {"error": "invalid_client"})
@@ -185,5 +186,9 @@ class _Connection(Protocol):
         headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
         if separator and len(body) == int(headers.get("content-length", 0)):
             self._data = b""
-            response = self._provider.respond(first.split()[1], headers, body)
+            response = self._provider.respond(path := first.split()[1], headers, body)
+            if path in self._provider.dropped:
+                self._provider.dropped.remove(path)
+                self.transport.abortConnection()
+                return
             self._provider.clock.callLater(self._provider.delay, self.transport.write, response)

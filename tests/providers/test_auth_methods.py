@@ -39,15 +39,16 @@ class Publishing:
     def __init__(self, case: SynchronousTestCase) -> None:
         self.documents: dict[str, Any] = {}
         self.asked: list[str] = []
-        case.patch(Fetcher, "document", self._document)
+        case.patch(Fetcher, "response", self._response)
 
-    async def _document(self, url: str, **more: Any) -> Any:
+    async def _response(self, url: str, **more: Any) -> Response:
         self.asked.append(url)
         if url not in self.documents:
             raise InvalidRequest(f'Get "{url}": 404')
         if isinstance(self.documents[url], Exception):
             raise self.documents[url]
-        return self.documents[url]
+        body = json.dumps(self.documents[url]).encode()
+        return Response(200, "OK", {}, body, len(body))
 
 
 class JWTTests(SynchronousTestCase):

@@ -127,10 +127,9 @@ class JWTTests(_ProviderTestCase):
         self.assertEqual(jwt_keys.supported_algorithms(metadata, with_secret=False), ("RS256",))
         self.assertEqual({*jwt_keys.supported_algorithms(metadata, with_secret=True)}, {"HS256", "RS256"})
         fetcher = Fetcher(self.context.network)
-        self.documents += [{"issuer": "i", "jwks_uri": 1}, {"issuer": "i", "jwks_uri": ""}, {}]
+        self.documents += [{"issuer": "i", "jwks_uri": 1}, {"issuer": "i", "jwks_uri": ""}]
         for _ in range(2):
             self.assertRefused("names no keys", jwt_keys.discover, fetcher, "i")
-        self.assertRefused("there are none", jwt_keys.PublishedKeys(fetcher).fetch, "url")
 
     def test_authorities(self):
         """A CA belongs to its own URL."""

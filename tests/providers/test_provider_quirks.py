@@ -8,9 +8,11 @@ from unittest.mock import patch
 
 import jwt
 from msgspec import to_builtins
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.connect.making import key as new_key
 from tests.net.tls.issued import CA, certificate_pem, key_pem
 from tests.providers.jwt_keys import KEY
 from tests.providers.mock_openid import (
@@ -27,7 +29,8 @@ from tests.providers.mock_openid import (
 )
 from txconsul.errors import InvalidRequest, PermissionDenied, RequestRefused
 from txconsul.providers.auth_context import AuthMethodContext
-from txconsul.providers.fetcher import DOCUMENT_BYTES_MAX
+from txconsul.providers.fetcher import DOCUMENT_BYTES_MAX, TIMEOUT
+from txconsul.providers.jwt_keys import KEYS_SECONDS_MIN, SILENT_SECONDS, WAIT_SECONDS
 from txconsul.providers.jwt_method import JWTMethod
 from txconsul.providers.kubernetes import KubernetesMethod
 from txconsul.providers.oidc import provider
@@ -80,7 +83,9 @@ class QuirkTestCase(SynchronousTestCase):
         return self.identity(OIDCDiscoveryURL=url, **config).variables["value.name"]
 
     def identity(self, **config):
-        method = OIDCMethod(CONFIG | config, self.context)
+        return self.browser_login(OIDCMethod(CONFIG | config, self.context))
+
+    def browser_login(self, method):
         url = self.result(method.auth_url(STATE_KEY, LOGIN_ID, ACLOIDCAuthURLParams(redirect_uri=REDIRECT)))
         fields = self.provider.authorize(url)
         login = method.read_state(STATE_KEY, ACLOIDCCallbackParams(state=fields["State"]))
@@ -172,6 +177,18 @@ class KubernetesTests(QuirkTestCase):
             self.refused(self.kubernetes, f"{status} X: later")
             self.assertEqual(len(self.provider.paths), requests, (status, header))
 
+    def test_dropped(self):
+        """A GET whose connection is lost is repeated."""
+        self.switch(dropped=[self.ACCOUNT] * 10)
+        self.assertEqual(self.kubernetes(), "ada")
+
+    def test_droppedRepeats(self):
+        """It is repeated only ten times, and the POST is not."""
+        for path, requests in ((self.ACCOUNT, 11), (self.REVIEWS, 1)):
+            self.switch(dropped=[path] * 20, paths=[])
+            self.refused(self.kubernetes, "EOF")
+            self.assertEqual(self.provider.paths.count(path), requests)
+
     def test_quotedTokens(self):
         """A server's error that quotes the tokens is passed on without them."""
         text = f"bad {REVIEWER_TOKEN} {POD_TOKEN}"
@@ -242,6 +259,135 @@ class TokenTests(QuirkTestCase):
         for one, words in (({"exp": "1"}, "expired"), ({"exp": "inf"}, "number"), ({"nbf": str(later)}, "nbf")):
             self.switch(claims=one)
             self.refused(self.browser, words)
+
+
+class PublishedKeysTests(QuirkTestCase):
+    """One auth method, whose provider changes its keys or fails."""
+
+    def setUp(self):
+        super().setUp()
+        self.switch(**signing(KEY, "ES256"))
+        self.method = JWTMethod({"OIDCDiscoveryURL": ISSUER, **MAPPED}, self.context)
+
+    def publish(self, *keys, cache_control="max-age=5"):
+        jwks = [json.loads(jwt.algorithms.ECAlgorithm.to_jwk(key.public_key())) for key in keys]
+        self.provider.responses["/keys"] = (200, {"keys": jwks}, f"Cache-Control: {cache_control}")
+
+    def begin_login(self):
+        return Deferred.fromCoroutine(self.method.identify(self.provider.id_token()))
+
+    def login(self):
+        """Log in, and return the whole seconds that it took."""
+        start = self.cluster.clock.now
+        self.cluster.result(self.begin_login())
+        return round(self.cluster.clock.now - start)
+
+    def outdate(self):
+        """Make the key known, and let its lifetime pass."""
+        self.publish(KEY)
+        self.login()
+        self.cluster.advance(KEYS_SECONDS_MIN)
+        self.provider.paths.clear()
+
+    def test_lifetime(self):
+        """A withdrawn key is accepted until the end of its lifetime, and not afterwards."""
+        for header, seconds in (
+            ("public, max-age=60, must-revalidate", 60),
+            ('s-maxage=9,Max-Age="60"', 60),
+            ("max-age=0", 5),
+            ("max-age=3601", 3600),
+            ("max-age=" + "9" * 5000, 3600),
+            ("max-age=soon, x-max-age=9", 3600),
+            ("", 3600),
+        ):
+            self.publish(KEY, cache_control=header)
+            self.login()
+            self.publish()
+            self.cluster.advance(seconds - 1)
+            self.login()
+            self.cluster.advance(1)
+            self.refused(self.login, "signature")
+
+    def test_browser(self):
+        """The method C{oidc} refuses a withdrawn key too."""
+        method = OIDCMethod(CONFIG, self.context)
+        self.publish(KEY)
+        self.browser_login(method)
+        self.publish()
+        self.cluster.advance(KEYS_SECONDS_MIN)
+        self.refused(self.browser_login, "signature", method=method)
+
+    def test_sharedRequests(self):
+        """Simultaneous logins share the requests, both the first ones and those for outdated keys."""
+        self.publish(KEY)
+        for _ in range(2):
+            self.cluster.result(gatherResults([self.begin_login() for _ in range(20)]))
+            self.cluster.advance(KEYS_SECONDS_MIN)
+        self.assertEqual(self.provider.paths, ["/.well-known/openid-configuration", "/keys", "/keys"])
+
+    def test_newKeyDuringRequest(self):
+        """A key is accepted that was published while the response to an earlier request was on its way."""
+        self.outdate()
+        self.provider.delay = 2
+        earlier = self.begin_login()
+        self.cluster.advance(1)
+        self.provider.key = new_key(7)
+        self.publish(KEY, self.provider.key)
+        self.cluster.result(gatherResults([earlier, self.begin_login(), self.begin_login()]))
+        self.assertEqual(self.provider.paths, ["/keys", "/keys"])
+
+    def test_failing(self):
+        """The known keys stay after any error, which is not followed by a request for each login."""
+        self.outdate()
+        for response in ((503, b"later"), (404, {"keys": []}), (200, b"<html>"), (200, {})):
+            self.provider.responses["/keys"], self.provider.paths = response, []
+            self.assertEqual(([self.login(), self.login()], self.provider.paths), ([0, 0], ["/keys"]))
+            self.cluster.advance(KEYS_SECONDS_MIN)
+
+    def test_failureLogged(self):
+        """The log says that outdated keys are used."""
+        self.outdate()
+        self.provider.responses["/keys"] = (200, {})
+        with capturedLogs() as events:
+            self.login()
+        self.assertRegex("".join(map(formatEvent, events)), f"stay valid: url={ISSUER}/keys .* there are none")
+
+    def test_recovered(self):
+        """The first login after an error and its pause gets the present keys."""
+        self.outdate()
+        self.provider.responses["/keys"] = (503, b"later")
+        self.login()
+        self.publish()
+        self.cluster.advance(KEYS_SECONDS_MIN)
+        self.refused(self.login, "signature")
+
+    def test_silent(self):
+        """Only the first login waits for a provider that does not respond, and only briefly."""
+        self.outdate()
+        self.provider.delay, waits = 1000, []
+        for _ in range(20):
+            waits.append(self.login())
+            self.cluster.advance(4)
+        self.assertEqual(waits, [WAIT_SECONDS] + [0] * 19)
+
+    def test_silentLongAgo(self):
+        """Long after a provider was silent, a login waits for its keys again."""
+        self.outdate()
+        self.provider.delay = 1000
+        self.login()
+        self.cluster.advance(TIMEOUT + SILENT_SECONDS)
+        self.provider.delay = 1
+        self.publish()
+        self.refused(self.login, "signature")
+
+    def test_slow(self):
+        """A response counts that comes when no login waits for it any more."""
+        self.outdate()
+        self.provider.delay = WAIT_SECONDS + 1
+        self.publish(cache_control="max-age=60")
+        self.login()
+        self.cluster.advance(2)
+        self.refused(self.login, "signature")
 
 
 class ClientSecretTests(QuirkTestCase):

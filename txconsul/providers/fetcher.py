@@ -75,7 +75,20 @@ def _decoded(response: Response) -> Response:
 
 def _failure(method: str, url: str, reason: object) -> ProviderFailed:
     """Return the error of a request. Clients without a token see it, so it has no password."""
-    return ProviderFailed(f'{method.capitalize()} "{without_password(url)}": {reason}')
+    kind = RequestDropped if isinstance(reason, PeerMisbehaved) and str(reason) == "EOF" else ProviderFailed
+    return kind(f'{method.capitalize()} "{without_password(url)}": {reason}')
+
+
+def parse_document(response: Response, method: str, url: str) -> object:
+    """Return the JSON document of the response to a request. @raise ProviderFailed: it has none."""
+    try:
+        return json.parse(response.body)
+    except json.BadJSON as error:
+        raise _failure(method, url, error) from None
+
+
+class RequestDropped(ProviderFailed):
+    """The connection was closed or reset before the end of the response."""
 
 
 class ErrorResponse(ProviderFailed):
@@ -129,13 +142,16 @@ class Fetcher:
     ) -> object:
         """Fetch a JSON document. See L{response} for the errors."""
         response = await self.response(url, method=method, headers=headers or {}, body=body, may_follow=may_follow)
-        try:
-            return json.parse(response.body)
-        except json.BadJSON as error:
-            raise _failure(method, url, error) from None
+        return parse_document(response, method, url)
 
     async def response(
-        self, url: str, *, method: str = "GET", headers: Mapping[str, str], body: bytes = b"", may_follow: MayFollow
+        self,
+        url: str,
+        *,
+        method: str = "GET",
+        headers: Mapping[str, str],
+        body: bytes = b"",
+        may_follow: MayFollow = _stays_secure,
     ) -> Response:
         """
         Fetch a document of any type.

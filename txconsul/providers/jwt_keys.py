@@ -12,19 +12,33 @@ from __future__ import annotations
 import re
 from base64 import b64decode
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from math import inf
 
 import jwt
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import load_der_public_key
+from twisted.internet.defer import Deferred
+from twisted.internet.defer import TimeoutError as DeferredTimeout
+from twisted.internet.interfaces import IReactorTime
 
 from txconsul.codec import json
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.net.http.proxy_settings import without_password
-from txconsul.providers.fetcher import Fetcher
+from txconsul.net.shared_results import SharedResults
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.providers.fetcher import TIMEOUT, Fetcher, parse_document
 
+#: The limits for the lifetime of published keys, in seconds. The first is also the pause after a failed request.
+KEYS_SECONDS_MIN, KEYS_SECONDS_MAX = 5.0, 3600.0
+#: Logins with an outdated key wait for a request until it is so many seconds old.
+WAIT_SECONDS = 3.0
+#: They do not wait for a request that begins within so many seconds after a slow failure.
+SILENT_SECONDS = 60.0
+_MAX_AGE = re.compile(r'(?:^|[,;\s])max-age="?([0-9]+)', re.IGNORECASE)
 #: Valid values of C{JWTSupportedAlgs}.
 _ALGORITHMS = frozenset({f"{family}{bits}" for family in ("RS", "ES", "PS") for bits in (256, 384, 512)})
 PublicKey = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
@@ -149,25 +163,47 @@ def _read_published_key(jwk: Mapping[str, object]) -> PublicKey | None:
     return key if isinstance(key, PublicKey) else None
 
 
-class PublishedKeys:
-    """The keys of a key set. They are fetched again for a token that none of them has signed."""
+def _lifetime(cache_control: str) -> float:
+    """Return for how many seconds keys are used whose response has this header."""
+    found = _MAX_AGE.search(cache_control)
+    return min(max(float(found[1]), KEYS_SECONDS_MIN), KEYS_SECONDS_MAX) if found else KEYS_SECONDS_MAX
 
-    def __init__(self, fetcher: Fetcher) -> None:
+
+class PublishedKeys:
+    """
+    The keys of a key set. They are fetched again after their lifetime, and for a token that none of them has signed.
+    Callers share one request. If it fails, the known keys stay.
+    """
+
+    def __init__(self, fetcher: Fetcher, clock: IReactorTime) -> None:
         self._fetcher = fetcher
+        self._clock = clock
+        self._log = ThrottledLog(clock, "txconsul.acl")
         self._jwks: list[Mapping[str, object]] = []
+        self._requests: SharedResults[None] = SharedResults(clock, lambda _: 0, 2 * TIMEOUT)
+        #: The number of the latest request, and of the one that has returned the keys.
+        self._started = self._completed = 0
+        #: When the keys are outdated, and until when logins then wait for the latest request.
+        self._outdated_at = self._wait_until = -inf
+        #: When a request has last failed after more than L{WAIT_SECONDS}.
+        self._silent_at = -inf
 
     async def verify(self, url: str, token: str, allowed: tuple[str, ...]) -> dict[str, object] | None:
         """
         See L{verify_signature}.
 
-        @raise InvalidRequest: the keys cannot be fetched.
+        @raise InvalidRequest: no known key has signed the token, and the keys cannot be fetched.
         """
         try:
             key_id = jwt.get_unverified_header(token).get("kid")
         except (jwt.PyJWTError, ValueError):
             return None
+        earlier = self._started
         claims = verify_signature(token, self._keys(key_id), allowed)
-        if claims is None:
+        if claims is not None and self._clock.seconds() >= self._outdated_at:
+            await self._refresh(url)
+            claims = verify_signature(token, self._keys(key_id), allowed)
+        while claims is None and self._completed <= earlier:  # an earlier request may have missed a new key
             await self.fetch(url)
             claims = verify_signature(token, self._keys(key_id), allowed)
         return claims
@@ -177,10 +213,34 @@ class PublishedKeys:
         jwks = sorted(self._jwks, key=lambda jwk: jwk.get("kid") != key_id)
         return filter(None, map(_read_published_key, jwks[:_KEYS_MAX]))
 
-    async def fetch(self, url: str) -> None:
-        """@raise InvalidRequest: the keys cannot be fetched."""
-        document = await self._fetcher.document(url)
-        jwks = document.get("keys") if isinstance(document, dict) else None
-        if not isinstance(jwks, list):
-            raise InvalidRequest("oidc: failed to decode keys: there are none")
+    async def _refresh(self, url: str) -> None:
+        """Fetch the keys, but wait only briefly. The request continues afterwards."""
+        fetching = self.fetch(url)
+        with suppress(InvalidRequest, DeferredTimeout):
+            await fetching.addTimeout(max(self._wait_until - self._clock.seconds(), 0), self._clock)
+
+    def fetch(self, url: str) -> Deferred[None]:
+        """Fetch the keys, or wait for the running request. The result fails with L{InvalidRequest} if that does."""
+        return self._requests.get(None, lambda: Deferred.fromCoroutine(self._fetch(url)))
+
+    async def _fetch(self, url: str) -> None:
+        self._started += 1
+        number, start = self._started, self._clock.seconds()
+        self._wait_until = start if start < self._silent_at + SILENT_SECONDS else start + WAIT_SECONDS
+        try:
+            response = await self._fetcher.response(url, headers={})
+            document = parse_document(response, "GET", url)
+            jwks = document.get("keys") if isinstance(document, dict) else None
+            if not isinstance(jwks, list):
+                raise InvalidRequest("oidc: failed to decode keys: there are none")
+        except InvalidRequest as error:
+            now = self._clock.seconds()
+            self._outdated_at = max(self._outdated_at, now + KEYS_SECONDS_MIN)
+            self._silent_at = now if now > start + WAIT_SECONDS else -inf
+            if self._jwks:
+                text = "Cannot fetch the keys of an auth method, so the known ones stay valid: url={url} error={error}"
+                self._log.warn(url, text, url=without_password(url), error=error)
+            raise
         self._jwks = [jwk for jwk in jwks if isinstance(jwk, dict)]
+        self._completed, self._silent_at = number, -inf
+        self._outdated_at = self._clock.seconds() + _lifetime(response.headers.get("cache-control", ""))

@@ -12,12 +12,14 @@ from collections.abc import Mapping
 
 import jwt
 import msgspec
+from twisted.internet.defer import Deferred
 from zope.interface import implementer
 
 from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.interfaces import IAuthMethod
+from txconsul.net.shared_results import SharedResults
 from txconsul.providers.auth_context import AuthMethodContext
-from txconsul.providers.fetcher import Fetcher
+from txconsul.providers.fetcher import TIMEOUT, Fetcher
 from txconsul.providers.jwt_claims import ClaimMapper, check_audience, check_issuer, check_oidc_times, check_times
 from txconsul.providers.jwt_keys import (
     PublicKey,
@@ -78,7 +80,10 @@ class JWTMethod:
         self._now = context.now
         authority = config.jwks_ca_cert or config.oidc_discovery_ca_cert
         self._fetcher = Fetcher(context.network, authority, context.environment)
-        self._published = PublishedKeys(self._fetcher)
+        self._published = PublishedKeys(self._fetcher, context.network.clock)
+        self._discovery: SharedResults[Mapping[str, object]] = SharedResults(
+            context.network.clock, lambda _: 0, 2 * TIMEOUT
+        )
         self._key_set, self._issuer = config.jwks_url, config.bound_issuer
         #: Accepted signature algorithms; empty for any.
         self._allowed = config.jwt_supported_algs
@@ -142,7 +147,7 @@ class JWTMethod:
         """The URL of the keys. With OIDC discovery, the first call also finds the issuer and its algorithms."""
         if not self._key_set:
             issuer = self._config.oidc_discovery_url
-            metadata = await discover(self._fetcher, issuer)
+            metadata = await self._discovery.get(None, lambda: Deferred.fromCoroutine(discover(self._fetcher, issuer)))
             self._issuer, self._key_set = issuer, str(metadata["jwks_uri"])
             published = supported_algorithms(metadata, with_secret=False)
             self._allowed = self._config.jwt_supported_algs or published or ("RS256",)

@@ -20,9 +20,9 @@ from txconsul.errors import InvalidRequest, ProviderFailed, invalid_as
 from txconsul.interfaces import IAuthMethod
 from txconsul.language.credentials import hide_credentials
 from txconsul.net.http.http1 import Response
-from txconsul.net.http.retry_after import pause_before_repeat
+from txconsul.net.http.retry_after import REPEATS_MAX, pause_before_repeat
 from txconsul.providers.auth_context import AuthMethodContext
-from txconsul.providers.fetcher import TIMEOUT, ErrorResponse, Fetcher
+from txconsul.providers.fetcher import TIMEOUT, ErrorResponse, Fetcher, RequestDropped
 from txconsul.providers.jwt_keys import without_whitespace
 from txconsul.records.base import Record
 from txconsul.records.weak_decode import read_config
@@ -32,6 +32,8 @@ _SERVICE_NAME = "consul.hashicorp.com/service-name"
 #: Parts of a JWT.
 _PARTS = 3
 _ACCOUNT_PARTS = 4
+#: Seconds after which a GET is sent again whose connection was lost, as by Kubernetes's Go client.
+_DROPPED_SECONDS = 1
 
 
 class _Config(Record, frozen=True):
@@ -116,7 +118,8 @@ class KubernetesMethod:
 
     async def _request(self, path: str, end: float, method: str = "GET", body: bytes = b"") -> object:
         """
-        Send a request to the API server, and repeat it until C{end} while a busy server asks for that.
+        Send a request to the API server, and repeat it until C{end} while a busy server asks for that. A GET is
+        also repeated if its connection is lost, as when a server behind a balancer restarts.
 
         @raise InvalidRequest: it failed; the text has the API server's explanation.
         """
@@ -129,6 +132,10 @@ class KubernetesMethod:
                 pause = pause_before_repeat(response.status, response.headers.get("retry-after", ""), repeats, left)
                 if pause is None:
                     raise ProviderFailed(_explanation(response) or str(error)) from None
+            except RequestDropped:
+                pause = _DROPPED_SECONDS
+                if method != "GET" or repeats >= REPEATS_MAX or self._clock.seconds() + pause >= end:
+                    raise
             await deferLater(self._clock, pause)
             repeats += 1
 

@@ -68,7 +68,7 @@ class OpenIDProvider:
         self._now = context.now
         self._private_key = None if settings.assertion is None else read_private_key(settings.assertion)
         self._fetcher = Fetcher(context.network, settings.ca_cert, context.environment, REQUEST_SECONDS)
-        self.keys = PublishedKeys(self._fetcher)
+        self.keys = PublishedKeys(self._fetcher, context.network.clock)
         self._metadata: SharedResults[ProviderMetadata | str] = SharedResults(
             context.network.clock, lambda _: METADATA_SECONDS, 2 * REQUEST_SECONDS
         )
