@@ -5,6 +5,9 @@ from __future__ import annotations
 import atexit
 import json
 from functools import cache
+from pathlib import Path
+from shutil import rmtree
+from tempfile import mkdtemp
 from typing import Any
 from uuid import uuid4
 
@@ -19,6 +22,7 @@ ROOT_TOKEN = "root-token"
 class DevVault:
     """
     @ivar url: without TLS; C{tls_url}: with it; C{mutual_url}: also requires a client certificate.
+    @ivar socket_url: of a Unix socket.
     @ivar files: for TLS, with the name C{vault.example}. They serve as a client certificate, too.
     """
 
@@ -31,7 +35,11 @@ class DevVault:
         verified = {"tls_require_and_verify_client_cert": True, "tls_client_ca_file": files["ca_file"]}
         listeners = [{"address": str(tls), **own}, {"address": str(mutual), **own, **verified}]
         directory = new_directory()
-        (directory / "vault.json").write_text(json.dumps({"listener": [{"tcp": one} for one in listeners]}))
+        socket = Path(mkdtemp()) / "vault.sock"  # the path of a socket must be short
+        atexit.register(rmtree, socket.parent, ignore_errors=True)
+        self.socket_url = f"unix://{socket}"
+        blocks = [*({"tcp": one} for one in listeners), {"unix": {"address": str(socket)}}]
+        (directory / "vault.json").write_text(json.dumps({"listener": blocks}))
         self.environment = {"VAULT_ADDR": self.url, "VAULT_TOKEN": ROOT_TOKEN, "HOME": str(directory)}
         flags = (f"-dev-root-token-id={ROOT_TOKEN}", f"-dev-listen-address={self._address}", "-dev-no-store-token")
         process = start_process(

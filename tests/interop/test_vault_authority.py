@@ -61,6 +61,36 @@ class ContractTests(CAProviderContract, TestCase):
         leaf = read_certificate(await provider.sign(request, x509.SubjectAlternativeName(names)))
         self.assertEqual((set(extension(leaf, x509.SubjectAlternativeName)), leaf.subject), (set(names), x509.Name([])))
 
+    async def signed(self, *names: x509.GeneralName, **settings: str) -> x509.Certificate:
+        """Have a request with these names signed."""
+        config, requested = {**self.config, **settings}, x509.SubjectAlternativeName(names)
+        provider = await self._primary.provider(config, await self._create_root(self.config))
+        subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "server.dc1.consul")])
+        request = x509.CertificateSigningRequestBuilder(subject).add_extension(requested, False).sign(key(1), SHA256())
+        return read_certificate(await provider.sign(request, requested))
+
+    async def test_underscore(self) -> None:
+        """The names of a datacenter with an underscore are signed, also without the subject of the request."""
+        names = {*map(x509.DNSName, ("server.us_east.peering.a.consul", "*.ingress.us_east.consul"))}
+        leaf = await self.signed(*names)
+        self.assertEqual((set(extension(leaf, x509.SubjectAlternativeName)), leaf.subject), (names, x509.Name([])))
+
+    async def test_mappedAddress(self) -> None:
+        """An IPv4 address that is mapped into IPv6 is signed as IPv4."""
+        leaf = await self.signed(x509.IPAddress(ip_address("::ffff:192.0.2.1")))
+        self.assertEqual([*extension(leaf, x509.SubjectAlternativeName)], [x509.IPAddress(ip_address("192.0.2.1"))])
+
+    async def test_longerThanIssuer(self) -> None:
+        """A certificate that would outlast the intermediate one is shortened."""
+        self.config |= {"LeafCertTTL": "1h", "IntermediateCertTTL": "10h"}
+        leaf = await self.signed(x509.DNSName("web"), LeafCertTTL="20h", IntermediateCertTTL="100h")
+        self.assertEqual(round((leaf.not_valid_after_utc - leaf.not_valid_before_utc).total_seconds() / 3600), 10)
+
+    async def test_socket(self) -> None:
+        """The address may be that of a Unix socket."""
+        leaf = await self.signed(x509.DNSName("web"), Address=self.vault.socket_url)
+        self.assertEqual([*extension(leaf, x509.SubjectAlternativeName)], [x509.DNSName("web")])
+
 
 class ServerTests(SynchronousTestCase):
     """Each test has its own server and engines."""

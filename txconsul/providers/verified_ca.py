@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from ipaddress import IPv6Address
 from itertools import pairwise
 
 from cryptography import x509
@@ -15,6 +16,7 @@ from zope.interface import implementer
 from txconsul.connect.certificate_parsing import UNREADABLE, BadCertificate, extension, read_certificate, signing_key_id
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider, IExternalCAProvider
+from txconsul.language.ip_addresses import unmapped
 from txconsul.providers.ca_context import CAContext
 from txconsul.providers.plugin_calls import PluginCaller
 
@@ -171,7 +173,14 @@ def _verify_subject(
 ) -> None:
     _require(certificate.public_key() == public, "it is for another key")
     issued_names = extension(certificate, x509.SubjectAlternativeName)
-    _require(set(issued_names or ()) == set(names or ()), "it has other names than those that were asked for")
+    _require(_name_set(issued_names) == _name_set(names), "it has other names than those that were asked for")
+
+
+def _name_set(names: x509.SubjectAlternativeName | None) -> set[x509.GeneralName]:
+    """Return the names, with IPv4 addresses for those that are mapped into IPv6: Go's programs sign them like that."""
+    return {
+        x509.IPAddress(unmapped(name.value)) if isinstance(name.value, IPv6Address) else name for name in names or ()
+    }
 
 
 def _verify_chain(chain: list[x509.Certificate], root: str) -> None:

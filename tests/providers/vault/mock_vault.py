@@ -111,7 +111,7 @@ class MockVault:
             raise Refusal(403, "permission denied")
         if path == "auth/token/lookup-self":
             lease = {"ttl": int(min(ends - now, 1e9)), "creation_ttl": self.token_seconds, "renewable": True}
-            return {"data": {"ttl": 0} if token == ROOT_TOKEN else lease}
+            return {"data": {"id": token, **({"ttl": 0} if token == ROOT_TOKEN else lease)}}
         if path == "auth/token/renew-self":
             self.tokens[token] = ends, _ = min(now + self.token_seconds, latest), latest
             return {"auth": {"client_token": token, "lease_duration": int(ends - now)}}
@@ -175,6 +175,8 @@ class MockVault:
             case ["sign", role]:
                 if role not in engine.roles:
                     raise Refusal(400, f"unknown role: {role}")
+                if now + seconds > signer[0].not_valid_after_utc.timestamp():
+                    raise Refusal(400, "TTL would result in notAfter that is beyond the expiration of the CA")
                 public = read_request(document["csr"]).public_key()
                 pem = signing.leaf(_names(document), public, *signer, serial, now, seconds)
         return {"certificate": pem.strip(), "issuing_ca": issuer_pem.strip()}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import timedelta
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -193,6 +194,28 @@ class CertificateTests(VaultCase):
             self.assert_signs()
             self.skip_hours(5.1)
 
+    def test_raisedLifetimes(self) -> None:
+        """A leaf certificate ends shortly before the intermediate one. The next of those allows the whole lifetime."""
+        self.patch(ca, "CHECK_SECONDS", 20)
+        self.start(vault={"LeafCertTTL": "1h", "IntermediateCertTTL": "10h"})
+        self.configure(LeafCertTTL="20h", IntermediateCertTTL="100h")
+        leaf, issuer = x509.load_pem_x509_certificates(self.assert_signs().encode())
+        self.assertLess(timedelta(0), issuer.not_valid_after_utc - leaf.not_valid_after_utc)
+        self.assertLess(issuer.not_valid_after_utc - leaf.not_valid_after_utc, timedelta(minutes=10))
+        self.skip_hours(5.1)
+        self.cluster.advance(21)
+        leaf = read_certificate(self.assert_signs())
+        self.assertEqual(leaf.not_valid_after_utc - leaf.not_valid_before_utc, timedelta(hours=20))
+
+    def test_shortenedCertificateStays(self) -> None:
+        """An agent does not renew a shortened certificate at once."""
+        self.start(vault={"LeafCertTTL": "1h", "IntermediateCertTTL": "10h"})
+        self.configure(LeafCertTTL="20h", IntermediateCertTTL="100h")
+        issued = self.done("GET", target := next(self.services))
+        self.skip_hours(4)
+        self.cluster.advance(70)
+        self.assertEqual(self.done("GET", target), issued)
+
     def test_leaderDiesInRenewal(self) -> None:
         """The next leader stores the certificate with which Vault signs already."""
         self.patch(ca, "CHECK_SECONDS", 20)
@@ -312,6 +335,17 @@ class TokenTests(VaultCase):
         self.assert_signs()
         self.cluster.advance(1)
         self.assertEqual(statuses(self.leader)["ca_provider", ""].state, "ok")
+
+    def test_tokenOfProxy(self) -> None:
+        """A token whose lookup has no ID is that of a proxy. It is not renewed, and its end causes no warning."""
+        self.start()
+        body = json.dumps({"data": {"ttl": 10, "creation_ttl": 60, "renewable": True}}).encode()
+        response = b"HTTP/1.1 200 X\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+        self.vault.before = lambda request: response if request.path.endswith("lookup-self") else None
+        self.configure()
+        self.cluster.advance(20)
+        self.assertEqual(self.vault.requests("renew-self"), [])
+        self.assertNotIn("token for Vault", "\n".join(self.log))
 
     def test_logsInAgain(self) -> None:
         """After the token's end or revocation, once for all requests; not because a permission is missing."""

@@ -75,6 +75,8 @@ class SettingsTests(SynchronousTestCase):
             ({"Address": None}, "Address must be the URL of Vault"),
             ({"Address": "vault:8200"}, "Address must be the URL of Vault"),
             ({"Address": "https://me:hunter2@vault:port"}, "Address must be the URL of Vault"),
+            ({"Address": "unix:///"}, "Address must be the URL of Vault"),
+            ({"Address": "unix:///a\0b"}, "Address must be the URL of Vault"),
             ({"Token": ["hunter2"]}, "'Token' expected type 'string'"),
             ({"IntermediatePKIPath": "r"}, "must be different"),
             ({"RootPKIPath": "../sys"}, "RootPKIPath is not a valid path"),

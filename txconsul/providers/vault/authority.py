@@ -5,8 +5,8 @@ The engine at C{RootPKIPath} has the root, and signs intermediate certificates. 
 intermediate certificate of one datacenter as its default issuer, and signs leaf certificates. Consul's leaders use both
 in the same way, so either can continue the other's work.
 
-In the second engine, txconsul writes the role L{ROLE}, raises C{max_lease_ttl} to C{IntermediateCertTTL}, and turns on
-the automatic removal of expired issuers.
+In the second engine, txconsul writes its roles, raises C{max_lease_ttl} to C{IntermediateCertTTL}, and turns on the
+automatic removal of expired issuers.
 
 A request to Vault ends after 10 seconds, or after L{KEY_SECONDS} if it makes a key.
 
@@ -30,7 +30,7 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from txconsul.backoff import Backoff
-from txconsul.connect.certificate_parsing import read_certificate, read_request, uris_of
+from txconsul.connect.certificate_parsing import extension, read_certificate, read_request, uris_of
 from txconsul.connect.intermediate_certificates import check_intermediate
 from txconsul.connect.signing import authority_name
 from txconsul.connect.spiffe import AuthorityID
@@ -45,6 +45,8 @@ T = TypeVar("T")
 
 #: The role for leaf certificates. Consul's role C{leaf-cert} takes the names from the request, which a client wrote.
 ROLE = "txconsul-leaf"
+#: The role that takes them from a request that has exactly the right ones. Only there does Vault accept an underscore.
+CSR_ROLE = "txconsul-leaf-csr"
 _ROLE_SETTINGS = {
     "allow_any_name": True,
     "allowed_uri_sans": "spiffe://*",
@@ -53,12 +55,13 @@ _ROLE_SETTINGS = {
     "no_store": True,
     "require_cn": False,
     "use_csr_common_name": False,
-    "use_csr_sans": False,
 }
 #: The description of the engines that Consul or txconsul has mounted.
 _DESCRIPTION = "{} CA backend for Consul Connect"
 #: Seconds for a request that makes a key; one for RSA takes long.
 KEY_SECONDS = 25.0
+#: A shortened leaf certificate ends so many seconds before its issuer, since Vault's clock may be ahead.
+ISSUER_MARGIN_SECONDS = 300
 #: The pauses after failed renewals of the token.
 RETRY = Backoff(1.0, 60.0)
 
@@ -150,14 +153,31 @@ class VaultCA:
     # ---- leaf certificates ----
 
     async def sign(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
-        document = {"csr": _pem(request), "ttl": _duration(self._context.leaf_seconds), **_name_fields(names)}
+        """Sign a leaf certificate. It is shortened if Vault refuses that it outlasts the intermediate certificate."""
         try:
-            signed = await self._call(_Signed, "POST", self._signer, f"sign/{ROLE}", document)
+            return await self._sign(request, names, self._context.leaf_seconds)
+        except VaultRefused as error:
+            if "beyond the expiration" not in str(error) or not (pem := await self._certificate_of(self._signer)):
+                raise
+            left = read_certificate(pem).not_valid_after_utc.timestamp() - self._context.now() - ISSUER_MARGIN_SECONDS
+            if left < 1:
+                raise
+        return await self._sign(request, names, min(left, self._context.leaf_seconds))  # the issuer may be a new one
+
+    async def _sign(
+        self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName, seconds: float
+    ) -> str:
+        document = {"csr": _pem(request), "ttl": _duration(seconds), **_name_fields(names)}
+        has_underscore = any("_" in host for host in names.get_values_for_type(x509.DNSName))
+        from_request = has_underscore and set(extension(request, x509.SubjectAlternativeName) or ()) == set(names)
+        role = CSR_ROLE if from_request else ROLE
+        try:
+            signed = await self._call(_Signed, "POST", self._signer, f"sign/{role}", document)
         except VaultRefused as error:
             if "unknown role" not in str(error):
                 raise
-            await self._request("POST", self._signer, f"roles/{ROLE}", _ROLE_SETTINGS)
-            signed = await self._call(_Signed, "POST", self._signer, f"sign/{ROLE}", document)
+            await self._request("POST", self._signer, f"roles/{role}", {**_ROLE_SETTINGS, "use_csr_sans": from_request})
+            signed = await self._call(_Signed, "POST", self._signer, f"sign/{role}", document)
         return f"{signed.certificate}\n{signed.issuing_ca}\n"
 
     async def vouch(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName) -> str:

@@ -18,12 +18,12 @@ from twisted.internet.defer import TimeoutError as DeferredTimeout
 
 from txconsul.errors import InvalidRequest, PeerMisbehaved
 from txconsul.language.credentials import hide_credentials
-from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
+from txconsul.net.dialing import CannotDial, DialTarget, OutgoingTLS, TLSOptions
 from txconsul.net.http.client import HTTPClient
 from txconsul.net.http.http1 import Response
 from txconsul.net.tls.certificates import TLSUnusable, identity
 from txconsul.providers.ca_context import CAContext, CAUnavailable
-from txconsul.providers.vault.settings import ConnectionSettings
+from txconsul.providers.vault.settings import ConnectionSettings, socket_path
 
 T = TypeVar("T")
 
@@ -73,9 +73,11 @@ class VaultClient:
         self._network = context.network
         self._clock = context.network.clock
         self._worker = context.worker
-        self._environment = context.environment
+        self._socket = socket_path(settings.address)
+        self._url = "http://localhost" if self._socket else settings.address
+        self._environment = {} if self._socket else context.environment
         url = urlsplit(settings.address)
-        self._label = f"Vault at {url.scheme}://{url.netloc.rpartition('@')[2]}"
+        self._label = f"Vault at {url.scheme}://{url.netloc.rpartition('@')[2]}{url.path if self._socket else ''}"
         self._tls = TLSOptions(OutgoingTLS(), settings.server_name, settings.verify)
         self._tls_until = float("-inf") if url.scheme == "https" else float("inf")
         self._paused_until = float("-inf")
@@ -148,11 +150,14 @@ class VaultClient:
     async def _send(self, method: str, path: str, headers: Mapping[str, str], body: bytes) -> Response:
         failures = self._failures
         connection = self._take_idle() or await self._new_connection()
-        url = f"{self._settings.address}/v1/{quote(path)}"
+        url = f"{self._url}/v1/{quote(path)}"
         try:
-            response = await connection.request(
+            request = connection.prepare(
                 url, method, {name: (value,) for name, value in headers.items() if value}, body
             )
+            if self._socket:
+                request = request._replace(target=DialTarget("", 0, path=self._socket))
+            response = await connection.send(request)
         except BaseException:
             connection.close()
             self._leave_node()
@@ -188,17 +193,16 @@ class VaultClient:
             self._network,
             self._tls,
             self._environment,
-            _keeps_scheme,
+            self._may_follow,
             timeout=REQUEST_SECONDS,
             body_size_max=RESPONSE_BYTES_MAX,
             # Vault's agent and proxy may require the second one.
             defaults={"Content-Type": "application/json", "X-Vault-Request": "true"},
         )
 
-
-def _keeps_scheme(before: SplitResult, after: SplitResult) -> bool:
-    """A standby server redirects to the active one, which gets the token, too."""
-    return before.scheme == after.scheme
+    def _may_follow(self, before: SplitResult, after: SplitResult) -> bool:
+        """Return whether a redirect keeps the scheme. A standby server sends one, and the active one gets the token."""
+        return not self._socket and before.scheme == after.scheme
 
 
 def _load_tls(settings: ConnectionSettings) -> TLSOptions:

@@ -48,7 +48,10 @@ class _AuthResponse(msgspec.Struct):
 
 
 class _Token(msgspec.Struct):
+    """@ivar id: empty for the token of a Vault Proxy, which hides it."""
+
     ttl: int
+    id: str = ""
     creation_ttl: int = 0
     renewable: bool = False
 
@@ -94,11 +97,13 @@ class VaultSession:
         request = partial(self.request, namespace=self.settings.namespace)
         token = decode(_LookupResponse, await request("GET", _LOOKUP), _LOOKUP).data
         seconds = token.ttl
-        if token.renewable:
+        # A proxy renews and replaces its own token. With a cache, it fails if a client repeats a renewal.
+        is_own = bool(token.id)
+        if is_own and token.renewable:
             seconds = decode(_AuthResponse, await request("POST", _RENEW, {}), _RENEW).auth.lease_duration
         elif not seconds:
             return RENEW_SECONDS_MAX
-        if self.settings.login is None and (not token.renewable or seconds < token.creation_ttl / 2):
+        if is_own and self.settings.login is None and (not token.renewable or seconds < token.creation_ttl / 2):
             _log.warn("The token for Vault expires in {seconds} s and cannot be renewed", seconds=seconds)
         return min(max(seconds / 2, RENEW_SECONDS_MIN), RENEW_SECONDS_MAX)
 

@@ -156,10 +156,16 @@ def _login(method: VaultAuthMethod, unused: list[str]) -> Login:
     return Login(path, values, files)
 
 
+def socket_path(address: str) -> str:
+    """Return the path of the Unix socket that an address names; empty if it names none."""
+    return address.removeprefix("unix://") if address.startswith("unix://") else ""
+
+
 def _address(address: str) -> str:
     try:
         url = urlsplit(address)
         is_valid = url.scheme in ("http", "https") and bool(url.hostname) and url.port != 0
+        is_valid = is_valid or (bool(socket_path(address).strip("/")) and address.isprintable())
     except ValueError:
         is_valid = False
     if not is_valid or "?" in address or "#" in address:
