@@ -36,6 +36,12 @@ class EventTests(SynchronousTestCase):
         found, _ = self.fire("-name=deploy", "-node=^n", "-service=web", "-tag=v1")
         self.assertEqual(found.out, b"Event ID: x-2\n")
 
+    def test_datacenter(self) -> None:
+        """The event can be for another datacenter."""
+        fired = answer('{"ID": "x-3"}')
+        agent = FakeAgent({"GET /v1/agent/self?dc=dc2": answer("{}"), "PUT /v1/event/fire/deploy?dc=dc2": fired})
+        self.assertEqual(invoke("event", "-name=deploy", "-datacenter=dc2", agent=agent).out, b"Event ID: x-3\n")
+
     def test_refused(self) -> None:
         """Wrong arguments are reported before the first request."""
         for words, said in (

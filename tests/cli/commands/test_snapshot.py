@@ -374,6 +374,14 @@ class SaveTests(FileTestCase):
             self.assertEqual((outcome.status, os.listdir(folder)), (0, [made]))
             os.remove(folder / made)
 
+    def test_nameOfOtherDatacenter(self) -> None:
+        """The name has the datacenter of the snapshot, not that of the agent."""
+        folder, own = self.folder(), answer('{"Config": {"Datacenter": "dc1"}}')
+        saved = answer(archive(), X_Consul_Index="17")
+        agent = FakeAgent({"GET /v1/agent/self?dc=dc2": own, "GET /v1/snapshot?dc=dc2": saved})
+        invoke("snapshot", "save", "-datacenter=dc2", "-append-filename=dc", str(folder / "a.snap"), agent=agent)
+        self.assertEqual(os.listdir(folder), ["a-dc2.snap"])
+
     def test_errors(self) -> None:
         """Wrong arguments, errors of the agent, and a missing folder are reported."""
         name = str(self.folder() / "a.snap")

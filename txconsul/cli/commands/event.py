@@ -5,7 +5,7 @@ from __future__ import annotations
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import to_bytes
-from txconsul.cli.http_flags import CLIENT_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.regexp.matching import Allowance, Pattern
@@ -33,12 +33,12 @@ def agent_filters(call: Call) -> dict[str, str]:
     return filters
 
 
-@command(Flag("name", STRING, "Name of the event. Required."), *FILTER_FLAGS, *CLIENT_FLAGS)
+@command(Flag("name", STRING, "Name of the event. Required."), *FILTER_FLAGS, *CLIENT_FLAGS, DATACENTER_FLAG)
 def run(call: Call) -> int | None:
     """
     Usage: txconsul event [options] -name=NAME [payload]
 
-      Sends a user event to all agents of the agent's datacenter. It has a name and
+      Sends a user event to all agents of a datacenter. It has a name and
       may have a payload of some hundred bytes. Watches can react to it:
 
           $ txconsul watch -type=event -name=deploy ./deploy

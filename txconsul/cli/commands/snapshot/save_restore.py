@@ -30,7 +30,7 @@ _CHUNK_BYTES = 1 << 18
         "append-filename",
         OPTIONAL_STRING,
         "Put words into the file's name before its extension; any of version, dc, node and status, with commas "
-        "between them: the leader's version, the agent's datacenter, its name, whether it is the leader.",
+        "between them: the leader's version, the snapshot's datacenter, the agent's name, whether it is the leader.",
     ),
 )
 def save(call: Call) -> None:
@@ -50,7 +50,7 @@ def save(call: Call) -> None:
     """
     file = file_argument(call)
     client = call.client()
-    name = _file_name(client, file, (call.flags["append-filename"] or "").split(","))
+    name = _file_name(client, file, (call.flags["append-filename"] or "").split(","), call.flags["datacenter"])
     unverified = f"{name}.{os.urandom(4).hex()}.unverified"  # another run may save to the same name
     try:
         response = client.call("GET", "/v1/snapshot", error_prefix="Error saving snapshot")
@@ -94,10 +94,11 @@ def _remove_file(name: str) -> None:
             raise Failed(f"Error removing {name}: {system_error(error)}") from None
 
 
-def _file_name(client: APIClient, name: str, words: list[str]) -> str:
+def _file_name(client: APIClient, name: str, words: list[str], datacenter: str | None) -> str:
     """
     The file's name with the words of C{-append-filename}.
 
+    @param datacenter: that of the snapshot; None for the agent's.
     @raise Failed: a request fails.
     """
     stem, extension = os.path.splitext(name)
@@ -114,7 +115,7 @@ def _file_name(client: APIClient, name: str, words: list[str]) -> str:
     agent = client.call("GET", "/v1/agent/self", error_prefix=error_prefix).json()
     is_leader = _object_field(_object_field(agent, "Stats"), "consul").get("leader") == "true"
     values = {
-        "dc": _object_field(agent, "Config").get("Datacenter", ""),
+        "dc": datacenter or _object_field(agent, "Config").get("Datacenter", ""),
         "node": _object_field(agent, "Config").get("NodeName", ""),
         "status": "leader" if is_leader else "follower",
     }
