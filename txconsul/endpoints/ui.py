@@ -9,14 +9,16 @@ Source: Consul's internal UI endpoints.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Container, Iterable, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
 from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
-from txconsul.door.authorizer import Authorizer, TokenAuthorizer
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rows, Rule, read, server
 from txconsul.endpoints.acl import filters as acl_filters
@@ -41,7 +43,7 @@ from txconsul.records.ui import (
 )
 from txconsul.state.catalog.list_rows import LazyRow
 from txconsul.state.catalog.service_summaries import STEP_CHECKS, ServiceTotals, Summaries, listing_summary, summarize
-from txconsul.state.db.watches import Key, instances_of_kind, table
+from txconsul.state.db.watches import Key, instances_of_kind, peer_key, table
 from txconsul.state.db.watches import node as node_key
 from txconsul.state.mesh.exported_services import EXPORTED, services_of_peer
 from txconsul.state.mesh.topology import service_neighbours, service_topology
@@ -50,6 +52,8 @@ from txconsul.steps import Steps
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
+
+R = TypeVar("R")
 
 _CATALOG_KEYS = (table("nodes"), table("services"), table("checks"))
 _CATALOG_AND_ENTRY_KEYS = (*_CATALOG_KEYS, table("config-entries"))
@@ -72,6 +76,44 @@ def _catalog_and_entry_index(store: Store, request: object = None) -> int:
     return max(store.catalog.everything_index(), store.config_entries.index)
 
 
+def _peer_stores(store: Store) -> list[Store]:
+    """The stores of what was imported from peers, sorted by their names."""
+    names = [peering.name.lower() for peering in store.peerings.all()]
+    return [store.of_peer(name) for name in names if name in store.tables.imported]
+
+
+def _imported_keys(store: Store, request: object) -> list[Key]:
+    """The watch keys of the peerings and of all that was imported from them."""
+    names = [peering.name.lower() for peering in store.peerings.all()]
+    return [table("peering"), *[peer_key(name, key) for name in names for key in _CATALOG_KEYS]]
+
+
+def _imported_index(store: Store) -> int:
+    """The index of the peerings and of all that was imported from them."""
+    return max([store.peerings.index, *[peer.catalog.everything_index() for peer in _peer_stores(store)]])
+
+
+def _nodes_index(store: Store) -> int:
+    return max(store.catalog.everything_index(), _imported_index(store))
+
+
+def _services_index(store: Store) -> int:
+    return max(_catalog_and_entry_index(store), _imported_index(store))
+
+
+def _imported(
+    store: Store, authorizer: Authorizer, rows_of: Callable[[Store, Authorizer], Steps[list[R]]]
+) -> Steps[list[R]]:
+    """Read the rows of each peer, with the token's permissions for imported services."""
+    reader = ALLOW_ALL if authorizer.reads_catalog else authorizer.for_imported()
+    rows: list[R] = []
+    for peer in _peer_stores(store):
+        rows += yield from rows_of(peer, reader)
+    if reader.filtered:
+        authorizer.filtered = True
+    return rows
+
+
 def _view_index(index: int, request: DCSpecificRequest) -> int:
     """
     The index of a view. Rows are cached one by one anyway; only lists that a filter or a token has reduced are cached
@@ -84,9 +126,13 @@ def _view_index(index: int, request: DCSpecificRequest) -> int:
 
 def node_rows(nodes: Iterable[NodeInfo]) -> list[LazyRow]:
     """Convert nodes, such as those that another server returned, to the rows of the UI's list."""
-    by_name = {info.node: info for info in nodes}
     # A row is made once. So the nodes are freed with their rows, and not all with the last one.
-    return [LazyRow(name, by_name.pop) for name in by_name]
+    return [LazyRow(info.node, {info.node: info}.pop) for info in nodes]
+
+
+def merge_services(own: list[LazyRow], imported: list[LazyRow]) -> Steps[list[LazyRow]]:
+    """Sort the rows of imported services among those of this cluster, by name."""
+    return (yield from long_reads.sort_rows(own + imported, attrgetter("name"))) if imported else own
 
 
 class ServiceRows(Summaries):
@@ -165,18 +211,10 @@ def _readable_gateway_services(
     return readable
 
 
-@read(
-    "UI.Nodes",
-    DCSpecificRequest,
-    _catalog_keys,
-    view_index=lambda store, request: _view_index(store.catalog.everything_index(), request),
-    of_peer=True,
-)
-def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[LazyRow]]:
-    """Rows of all nodes, each with its services and checks."""
-    row_filter = long_reads.filter_of(request, NodeInfo)
+def _listed_nodes(row_filter: Filter | None, store: Store, authorizer: Authorizer) -> Steps[list[LazyRow]]:
+    """The rows of the nodes of one catalog."""
     yield from store.listings.nodes.build_in_steps()
-    index, rows = store.catalog.everything_index(), store.listings.nodes.rows()
+    rows = store.listings.nodes.rows()
     if row_filter is not None and (name := row_filter.required.get(("Node",))) is not None:
         all_records = (row.record for row in rows if row.record is not None)
         yield from long_reads.note_unreadable(authorizer, all_records, _is_wholly_visible)
@@ -191,7 +229,24 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
     if row_filter is not None:
         matches = yield from long_reads.apply_filter_to_values(row_filter, {row.name: row.record for row in rows})
         rows = [row for row in rows if row.name in matches]
-    return index, rows
+    return rows
+
+
+@read(
+    "UI.Nodes",
+    DCSpecificRequest,
+    _catalog_keys,
+    view_index=lambda store, request: _view_index(_nodes_index(store), request),
+    watch_state=_imported_keys,
+    of_peer=True,
+)
+def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[LazyRow]]:
+    """Rows of all nodes, each with its services and checks. Imported nodes are last."""
+    rows_of = partial(_listed_nodes, long_reads.filter_of(request, NodeInfo))
+    index = _nodes_index(store)  # first: one catalog may change while the next is read
+    own = yield from rows_of(store, authorizer)
+    imported = yield from _imported(store, authorizer, rows_of)
+    return index, own + imported if imported else own
 
 
 @read("UI.Node", NodeSpecificRequest, lambda request: (node_key(request.node),), of_peer=True)
@@ -208,26 +263,34 @@ def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> 
     return index, info
 
 
-@read(
-    "UI.Services",
-    DCSpecificRequest,
-    _catalog_and_entry_keys,
-    view_index=lambda store, request: _view_index(_catalog_and_entry_index(store), request),
-    of_peer=True,
-)
-def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[LazyRow]]:
-    """Rows of all services, each a summary; a filter selects their instances."""
-    row_filter = long_reads.filter_of(request, CheckServiceNode)
+def _listed_services(row_filter: Filter | None, store: Store, authorizer: Authorizer) -> Steps[list[LazyRow]]:
+    """The rows of the services of one catalog."""
     if row_filter is None and authorizer.reads_catalog:
         yield from store.listings.services.build_in_steps()
-        return _catalog_and_entry_index(store), store.listings.services.rows()
-    index = _catalog_and_entry_index(store)  # first: after a restore, the instances are those of the old state
+        return store.listings.services.rows()
     instances = yield from _candidate_instances(store, authorizer, row_filter)
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
     yield from summaries.add_in_steps((yield from long_reads.apply_filter(row_filter, readable)))
     behind = yield from _readable_gateway_services(store, authorizer, {name.lower() for name in summaries.by_name})
-    return index, (yield from summaries.rows(behind))
+    return (yield from summaries.rows(behind))
+
+
+@read(
+    "UI.Services",
+    DCSpecificRequest,
+    _catalog_and_entry_keys,
+    view_index=lambda store, request: _view_index(_services_index(store), request),
+    watch_state=_imported_keys,
+    of_peer=True,
+)
+def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[LazyRow]]:
+    """Rows of all services, also imported ones, each a summary; a filter selects their instances."""
+    rows_of = partial(_listed_services, long_reads.filter_of(request, CheckServiceNode))
+    index = _services_index(store)  # first: one catalog may change while the next is read
+    own = yield from rows_of(store, authorizer)
+    imported = yield from _imported(store, authorizer, rows_of)
+    return index, (yield from merge_services(own, imported))
 
 
 def _with_intention_policy(request: ServiceSpecificRequest, server: ServerContext) -> ServiceSpecificRequest:
@@ -296,24 +359,39 @@ def _dump_keys(request: ServiceDumpBody) -> tuple[Key, ...]:
 _CACHED_DUMP = CachedType("service-dump", poll_seconds=10.0)
 
 
-@read("Internal.ServiceDump", ServiceDumpBody, _dump_keys, of_peer=True, cached_as=_CACHED_DUMP)
-def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows[InstanceDump]:
-    """The instances of all services, or of those of one kind, and the services behind gateways."""
+def _dumped_instances(request: ServiceDumpBody, store: Store, authorizer: Authorizer) -> Steps[list[CheckServiceNode]]:
+    """The requested instances of one catalog."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
-    index, entries_index = store.catalog.everything_index(), store.config_entries.index
     if _is_for_mesh_gateways(request):
-        index = store.catalog.kind_index(request.service_kind)
         instances = store.catalog.instances_of_kind(request.service_kind)
     else:
         instances = yield from _candidate_instances(store, authorizer, None if request.use_service_kind else row_filter)
     if request.use_service_kind:
         instances = [row for row in instances if row.service is not None and row.service.kind == request.service_kind]
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
-    nodes = tuple((yield from long_reads.apply_filter(row_filter, readable)))
+    return (yield from long_reads.apply_filter(row_filter, readable))
+
+
+@read(
+    "Internal.ServiceDump",
+    ServiceDumpBody,
+    _dump_keys,
+    watch_state=lambda store, request: () if request.nodes_only else _imported_keys(store, request),
+    of_peer=True,
+    cached_as=_CACHED_DUMP,
+)
+def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows[InstanceDump]:
+    """The instances of all services, or of those of one kind, the imported ones, and the services behind gateways."""
+    rows_of, catalog = partial(_dumped_instances, request), store.catalog
     if request.nodes_only or request.peer_name:
-        return index, InstanceDump(nodes=nodes)
+        is_narrow = _is_for_mesh_gateways(request)
+        index = catalog.kind_index(request.service_kind) if is_narrow else catalog.everything_index()
+        return index, InstanceDump(nodes=tuple((yield from rows_of(store, authorizer))))
+    index = _services_index(store)
+    own = yield from rows_of(store, authorizer)
+    imported = yield from _imported(store, authorizer, rows_of)
     behind = yield from _readable_gateway_services(store, authorizer)
-    return max(index, entries_index), InstanceDump(nodes=nodes, gateways=tuple(behind) or None)
+    return index, InstanceDump(nodes=tuple(own), imported_nodes=tuple(imported) or None, gateways=tuple(behind) or None)
 
 
 @read(

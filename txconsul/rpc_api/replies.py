@@ -6,6 +6,7 @@ Source: docs/internals/wire/rpc.md, section 6.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from typing import Any, TypeVar
 
@@ -14,8 +15,9 @@ from msgspec.structs import replace
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, LazyConverter, decoder, encoder, from_wire
 from txconsul.codec.msgpack_pieces import StepReader
+from txconsul.door.long_reads import sort_rows
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.ui import ServiceRows, node_rows, topologies
+from txconsul.endpoints.ui import ServiceRows, merge_services, node_rows, topologies
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, NodeServices
 from txconsul.records.catalog.services import NodeService
@@ -33,7 +35,7 @@ from txconsul.records.operator.raft import READ_REPLICA, AutopilotServer, Autopi
 from txconsul.records.txn import TxnReadResponse, TxnResponse
 from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
 from txconsul.rpc.call import Body
-from txconsul.rpc_api.bodies import EmptyReply, IndexedReply, RecordReply, ValueReply
+from txconsul.rpc_api.bodies import TYPED_MARK, EmptyReply, IndexedReply, RecordReply, ValueReply
 from txconsul.steps import Steps, finish
 
 V = TypeVar("V", bound=Record)
@@ -196,10 +198,34 @@ def _node_list_from_wire(body: NodeServiceList | None) -> tuple[Node, dict[str, 
 
 NODE_SERVICE_LIST = IndexedReply("NodeServices", _optional(NodeServiceList), _node_list_to_wire, _node_list_from_wire)
 
-NODE_DUMP = IndexedReply(
+
+class _NodeDump(IndexedReply):
+    """
+    All nodes as rows of the UI, the imported ones last.
+
+    Consul's servers send these in C{ImportedDump}. Ours send them first in C{Dump}: of two nodes with one name, agents
+    up to release 0.10.0 keep the last.
+    """
+
+    def decode(self, body: bytes, request: Record) -> ReadResponse:
+        response: ReadResponse = finish(self.decode_in_steps(body))
+        return response
+
+    def decode_in_steps(self, body: bytes) -> Steps[Any]:
+        if body[:1] == TYPED_MARK:
+            response = yield from super().decode_in_steps(body)
+        else:
+            reader = StepReader(body)
+            fields, lists = yield from reader.fields(dict.fromkeys((b"Dump", b"ImportedDump"), self._decode_value))
+            reader.end()
+            response = self._read_response([row for rows in lists.values() for row in rows], fields)
+        return replace(response, value=(yield from sort_rows(response.value, lambda row: bool(row.record.peer_name))))
+
+
+NODE_DUMP = _NodeDump(
     "Dump",
     _list_of(NodeInfo),
-    lambda rows: _without_nil([row.record for row in rows]),
+    lambda rows: sorted(_without_nil([row.record for row in rows]), key=lambda info: not info.peer_name),
     lambda infos: node_rows(_without_nil(infos)),
     {"ImportedDump": None},
     by_items=True,
@@ -218,21 +244,33 @@ class _UIServices(RecordReply):
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
         """The instances are added up as they are decoded, so that they are never all in memory."""
         summaries = ServiceRows()
+        of_peers: defaultdict[str, ServiceRows] = defaultdict(ServiceRows)
 
         def add_up(instances: Iterable[CheckServiceNode | None]) -> tuple[()]:
             summaries.add(_without_nil(instances))
+            return ()
+
+        def add_up_imported(instances: Iterable[CheckServiceNode | None]) -> tuple[()]:
+            for instance in _without_nil(instances):
+                if instance.node is not None:
+                    of_peers[instance.node.peer_name.lower()].add((instance,))
             return ()
 
         reader = StepReader(body, typed_msgpack.decoder)  # it also reads Consul's format, and much faster
         fields, lists = yield from reader.fields(
             {
                 b"Nodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up),
+                b"ImportedNodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up_imported),
                 b"Gateways": lambda reader: reader.items(_list_of(GatewayService), _without_nil),
             }
         )
         reader.end()
         response = self._with_metadata(self._decoder(fields))
-        return replace(response, value=(yield from summaries.rows(lists.get(b"Gateways", ()))))
+        own = yield from summaries.rows(lists.get(b"Gateways", ()))
+        imported = []
+        for peer in of_peers.values():
+            imported += yield from peer.rows(())
+        return replace(response, value=(yield from merge_services(own, imported)))
 
 
 class _ServiceDump(RecordReply):

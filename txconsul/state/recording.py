@@ -130,6 +130,8 @@ class Recording:
         self._prefixes = [key[1] for key in self._keys if type(key[1]) is bytes and key == watches.kv_prefix(key[1])]
         self.store = store.with_tables(_RecordedTables(self))
         self.store.virtual_ips = VirtualIPs(self.store.tables)
+        # A second store for a peer's real tables would follow their changes for ever.
+        vars(self.store)["of_peer"] = lambda name: store.of_peer(name) if name else self.store
 
     def close(self) -> None:
         """Break the reference cycles of the recording store, so that it is freed at once."""
@@ -198,6 +200,10 @@ class _RecordedTables(Tables):
             part: Any = ServiceTags(self.services_in_order)
             for key, service in self.services.rows.items():
                 part.move(key, None, service)
+        elif name == "imported":  # what is read of a peer's catalog is not recorded, so all of it must be watched
+            part, peers = recording.tables.imported, [row.name.lower() for row in self.peerings.rows.values()]
+            keys = [peer_key(peer, key) for peer in peers for key in (table("nodes"), _SERVICES, _CHECKS)]
+            recording.touch([frozenset(keys)], name)
         else:
             part = recording.wrap(name, getattr(recording.tables, name))
         setattr(self, name, part)

@@ -31,7 +31,7 @@ WITHOUT_INDEX = frozenset({"Txn.Read"})
 
 #: What the cache of views knows about a token: see L{txconsul.door.cached_reads}.
 _PERMISSIONS = frozenset(
-    {"may", "require", "require_key_list", "reads_every", "unreadable", "filter_readable"}
+    {"may", "require", "require_key_list", "reads_every", "unreadable", "filter_readable", "for_imported"}
     | {"default", "reads_all", "reads_catalog"}
 )
 

@@ -35,6 +35,7 @@ class ServiceTotals(Struct, gc=False):
 
     name: str
     kind: str = ""
+    peer: str = ""
     count: int = 0
     has_proxy: bool = False
     transparent_proxies: int = 0
@@ -77,7 +78,7 @@ class ServiceTotals(Struct, gc=False):
 
     def _add_checks(self, instance: CheckServiceNode) -> None:
         assert instance.node is not None
-        node = instance.node.node
+        node, self.peer = instance.node.node, instance.node.peer_name
         for check in instance.checks or ():
             self._checks[node, check.check_id] = check.status
 
@@ -161,4 +162,5 @@ def listing_summary(totals: ServiceTotals, is_linked: bool = False, behind: int 
         connected_with_gateway=is_linked and totals.count > 0,
         connected_with_proxy=totals.has_proxy,
         gateway_config=GatewayConfig(associated_service_count=behind),
+        peer_name=totals.peer,
     )
