@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from time import time
 from typing import Any
 
@@ -14,6 +15,14 @@ from tests.browser.browser import MANAGER, BrowserTestCase, task
 
 #: The page reads nothing again by itself, so that a test decides when it learns of a change.
 NO_UPDATES = "localStorage.setItem('consul:client', JSON.stringify({blocking: false}))"
+
+#: The last use of tokens is read again after a short time.
+FAST_REFRESH = "const every = setInterval; window.setInterval = (run, ms) => every(run, ms === 15000 ? 300 : ms)"
+COUNT_LOGOUTS = """
+const ask = fetch;
+window.logouts = 0;
+window.fetch = (path, options) => ((logouts += String(path).includes("/acl/logout")), ask(path, options));
+"""
 
 
 class AccessTests(BrowserTestCase):
@@ -80,7 +89,12 @@ class AccessTests(BrowserTestCase):
         self.log_in()
         self.click("tickets")
         self.sees("after 1 h", "BEGIN PUBLIC KEY", "nobody can log in")
+        self.acl("auth-method", {**method, "Name": "other"})
+        self.open("dc1/acls/binding-rules/create?authmethod=other")
+        self.fill("Selector", "a draft for the other method")
+        self.open("dc1/acls/auth-methods/tickets")
         self.click("New binding rule")
+        self.assertEqual(self.value("Selector"), "")
         self.choose("Gives", "templated policy")
         self.fill("Name", "builtin/service")
         self.fill("Variable", "web")
@@ -115,6 +129,32 @@ class AccessTests(BrowserTestCase):
         self.run_first("localStorage.setItem('consul:token', JSON.stringify({SecretID: 'old'})); window.fetch = real")
         self.browser.refresh()
         self.sees("Your token is no longer valid")
+
+    def test_tokenOfProgram(self) -> None:
+        """The page follows the use of a program's token. To log in with it and out again does not revoke it."""
+        key = ec.generate_private_key(ec.SECP256R1())
+        public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+        self.acl("auth-method", {"Name": "jobs", "Type": "jwt", "Config": {"JWTValidationPubKeys": [public]}})
+        self.acl("binding-rule", {"AuthMethod": "jobs", "BindType": "service", "BindName": "web"})
+        bearer = jwt.encode({"iat": time(), "exp": time() + 600}, key, "ES256")
+        token = self.api("POST", "/v1/acl/login", {"AuthMethod": "jobs", "BearerToken": bearer})
+        headers = {"X-Consul-Token": token["SecretID"]}
+        self.run_first(FAST_REFRESH + ";" + COUNT_LOGOUTS)
+        self.open(f"dc1/acls/tokens/{token['AccessorID']}")
+        self.log_in()
+        self.until(lambda _: re.search("never used|unused for|none seen", self.text()))
+        self.assertEqual(self.ask("GET", "/v1/catalog/services", headers=headers).status, 200)
+        self.until(lambda _: re.search(r"Last use\s+used", self.text()), "the use")
+
+        self.click("Log in with it")
+        self.confirm()
+        self.sees("Your token may not read this")
+        self.click("Log out")
+        self.log_in(token["SecretID"])
+        self.click("Log out")
+        self.named("Log in")
+        self.assertEqual(self.browser.execute_script("return logouts"), 0)
+        self.assertEqual(self.ask("GET", "/v1/acl/token/self", headers=headers).status, 200)
 
     @task("see, create, change, delete policies")
     def test_policy(self) -> None:

@@ -80,6 +80,38 @@ class ActionTests(BrowserTestCase):
         self.sees("n1 is deregistered")
         self.assertIsNone(self.api("GET", "/v1/catalog/node/n1"))
 
+    def test_sidecar(self) -> None:
+        """Without an agent, maintenance includes the sidecar, unless that is shared. The sidecar's own stays."""
+
+        def register(**part: object) -> None:
+            self.api("PUT", "/v1/catalog/register", {"Node": "n1", "Address": "10.0.0.1", **part})
+
+        def end_maintenance() -> None:
+            self.click("End maintenance")
+            self.click("End the maintenance")
+            self.named("Start maintenance…")
+
+        proxy = {"Kind": "connect-proxy", "Service": "proxy", "Port": 1, "Proxy": {"DestinationServiceName": "web"}}
+        register(Service={"Service": "web"})
+        register(Service=proxy)
+        self.open("dc1/services/web/instances/n1/web")
+        self.log_in()
+        self.sees("Sidecar")
+        self.start_maintenance()
+        self.assertEqual(self.api("GET", "/v1/health/connect/web?passing"), [])
+        own = {"CheckID": "_service_maintenance:proxy", "Name": "own", "ServiceID": "proxy", "Type": "maintenance"}
+        register(Check={**own, "Notes": "its own"})
+        end_maintenance()
+        self.assertEqual(self.reasons("n1"), ["its own"])
+
+        register(Service={"Service": "web", "ID": "second"})
+        self.browser.refresh()
+        self.click("Start maintenance…")
+        self.sees("except through proxy")
+        self.fill("Reason", "alone")
+        self.click("Start the maintenance")
+        self.comes(lambda: sorted(self.reasons("n1")), ["alone", "its own"])
+
     def test_unavailable(self) -> None:
         """A button says which permission is missing, or which command to run on the agent that owns the instance."""
         self.api("PUT", "/v1/agent/service/register", {"Name": "web", "ID": "web $1"})

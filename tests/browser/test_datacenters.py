@@ -98,3 +98,23 @@ class OtherDatacenterTests(BrowserTestCase):
         self.do("Deregister", "confirm", until="web is deregistered", services=[])
         self.open("dc2/nodes/n1")
         self.do("Deregister", "confirm", until="n1 is deregistered", services=None)
+
+    def test_editInSecondary(self) -> None:
+        """Settings keeps the datacenter. The order of names in the copy of an entry is no conflict."""
+        self.start_other()
+        entry = {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http", "a": 1}}
+        self.api("PUT", "/v1/config", entry)
+        path = "/v1/config/proxy-defaults/global"
+        self.comes(lambda: self.ask("GET", f"{path}?dc=dc2", headers={"X-Consul-Token": MANAGER}).status, 200)
+        self.open("dc2/config")
+        self.log_in()
+        self.click("Settings")
+        self.sees("Colours")
+        self.click("Config entries")
+        self.assertEqual(self.browser.current_url, f"{self.site}/ui/dc2/config")
+        self.click("global")
+        self.fill("Entry", json.dumps({**entry, "Config": {"protocol": "grpc"}}))
+        self.click("Save…")
+        self.click_at("dialog button.main")
+        self.sees("The entry is saved")
+        self.assertEqual(self.api("GET", path)["Config"], {"protocol": "grpc"})

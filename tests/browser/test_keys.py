@@ -7,6 +7,7 @@ from base64 import b64decode, b64encode
 from typing import Any
 
 from tests.browser.browser import MANAGER, BrowserTestCase, task
+from tests.browser.scripts import refusing
 
 #: What the page does before it sends a request that deletes keys.
 BEFORE_DELETION = """
@@ -255,6 +256,20 @@ class DatacenterTests(KeyTestCase):
         ]
     }
 
+    def warns_of_new_names(self) -> None:
+        """Renaming warns of the names that replication would delete, and if it cannot tell."""
+        self.api("PUT", "/v1/kv/work/x", b"the only copy")
+        self.open("dc1/kv/work/")
+        self.click("Rename…")
+        for name, warns in (("copy/team", True), ("copy/own/team", False), ("copy", True), ("copy2", False)):
+            self.fill("New name", name)
+            self.comes(lambda: "replicated from the datacenter dc2" in self.text(), warns)
+        self.press("ESCAPE")
+        self.browser.execute_script(refusing("/kv/replication", 429))
+        self.click("Rename…")
+        self.fill("New name", "copy/team")
+        self.sees("It is not known whether replication")
+
     def test_copiesAndOutage(self) -> None:
         """A copy leads to its source, where it is changed. A search that failed in an outage is repeated after it."""
         host, _ = self.own_address()
@@ -284,6 +299,7 @@ class DatacenterTests(KeyTestCase):
         self.save("Save all/a?", "It keeps its time of expiry.")
         self.sees("Saved all/a")
         self.comes(lambda: self.value("copy/a"), b"new")
+        self.warns_of_new_names()
 
         self.open("dc1/kv/")
         self.named("copy/")

@@ -138,8 +138,9 @@ class IntentionTests(MeshBrowserTestCase):
         return {one.get("Peer", "") + one["Name"]: one for one in self.entry("service-intentions", "db")["Sources"]}
 
     def save(self) -> None:
-        """Save, and wait for the list."""
-        self.click("Save")
+        """Agree to the change of a stored intention, and wait for the list."""
+        self.click("Save…")
+        self.click_at("dialog button.main")
         self.named("New intention")
 
     def edit(self, source: str, destination: str = "db", peer: str = "") -> None:
@@ -197,7 +198,8 @@ class IntentionTests(MeshBrowserTestCase):
         self.edit("web")
         self.fill("Description", "mine")
         self.write_before_the_page("service-intentions", "db", Sources=[{"Name": "web", "Action": "deny"}])
-        self.click("Save")
+        self.click("Save…")
+        self.click_at("dialog button.main")
         self.sees("Somebody has changed this intention")
         self.click("Keep my changes")
         self.save()
@@ -219,8 +221,43 @@ class IntentionTests(MeshBrowserTestCase):
         self.become_reader()
         self.edit("web", "old")
         self.sees('Your token lacks the permission intention:write for "old".')
-        self.assertFalse(self.named("Save").is_enabled())
+        self.assertFalse(self.named("Save…").is_enabled())
         self.until(lambda _: self.named("Delete").get_dom_attribute("aria-disabled") == "true")
+
+    def test_peerBesideLegacy(self) -> None:
+        """An intention for a peer's service keeps its peer, although the legacy API has none."""
+        self.api("POST", "/v1/connect/intentions", {"SourceName": "api", "DestinationName": "db", "Action": "allow"})
+        self.click("New intention")
+        for field, text in (("Source", "web"), ("Destination", "db"), ("Peer of the source", "east")):
+            self.fill(field, text)
+        self.click("Save")
+        self.click("Convert and save")
+        self.sees("The intention is saved")
+        self.assertEqual(sorted(self.sources()), ["api", "eastweb"])
+
+    def test_questions(self) -> None:
+        """A change is shown before it is saved, and only the last deletion asks about the JWT requirement."""
+        self.write("jwt-provider", "login", JSONWebKeySet={"Local": {"Filename": "/keys"}})
+        sources = [{"Name": name, "Action": "allow"} for name in ("web", "cron")]
+        self.write("service-intentions", "db", Sources=sources, JWT={"Providers": [{"Name": "login"}]})
+        self.click("web")
+        self.click("Deny")
+        self.click("Save…")
+        self.sees('"Action": "allow"', '"Action": "deny"')
+        self.click_at("dialog .actions button:first-child")
+        self.assertEqual(self.sources()["web"]["Action"], "allow")
+        self.click("Delete")
+        self.click_at("dialog .danger")
+        self.sees("The intention is deleted")
+
+        self.click("cron")
+        for answer, left in (("first", ["cron"]), ("last", None)):
+            self.click("Delete")
+            self.click_at("dialog .danger")
+            self.sees("Also delete the JWT requirement?")
+            self.assertEqual([*self.sources()], ["cron"])
+            self.click_at(f"dialog .actions button:{answer}-child")
+            self.comes(lambda: self.entry("service-intentions", "db") and [*self.sources()], left)
 
 
 class ConfigEntryTests(MeshBrowserTestCase):

@@ -76,6 +76,21 @@ class PeerTests(BrowserTestCase):
         self.sees("The peering ends", "No peers")
         self.assertEqual(self.api("GET", "/v1/peerings"), [])
 
+    def follow_lists(self) -> None:
+        """The lists have the imported service and node beside local ones of their names, and lead to their pages."""
+        self.register("billing", node="w1")
+        self.click_at("aside nav a[href$='/services']")
+        self.comes(lambda: self.rows().count("billing"), 2)
+        self.sees("from west", "1 of 4 services needs attention")
+        self.click_at("aside nav a[href$='/nodes']")
+        self.comes(lambda: self.rows().count("w1"), 2)
+        self.click_at("main a[href$='/:west/dc1/nodes/w1']")
+        self.sees("Imported from", "critical")
+        self.assertNotIn("Deregister", self.text())
+        self.click_at("main .tabs a[href$='/service-instances']")
+        self.click_at("main a[href*='/:west/dc1/services/billing/instances/w1/']")
+        self.sees("on w1", "critical")
+
     @task("make a peering, end one")
     @task("see cluster peers")
     def test_peers(self) -> None:
@@ -115,6 +130,7 @@ class PeerTests(BrowserTestCase):
         self.click("west")
         self.click("billing")
         self.sees("critical", "west shares the state of its services")
+        self.follow_lists()
         self.open("dc1/peers/west/exported-services")
         self.sees("shop")
         self.click("Server addresses")

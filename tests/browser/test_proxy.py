@@ -45,7 +45,7 @@ class ProxyTests(BrowserTestCase):
         self.comes(lambda: fetch(host, port, "GET", "/plain/v1/status/leader").status, 200)
 
     def test_prefixes(self) -> None:
-        """Redirects, links and reloads keep the prefix. Each prefix has its own token. No name is changed."""
+        """Redirects, links and reloads keep the prefix. Each has its own token and drafts. No name is changed."""
         self.register("billing")
         self.api("PUT", "/v1/kv/a%2F%2Fb", b"two slashes")
         self.api("PUT", "/v1/kv/a/b", b"one slash")
@@ -64,9 +64,14 @@ class ProxyTests(BrowserTestCase):
             lambda page: page.execute_script("return document.querySelector('textarea')?.value == 'two slashes'")
         )
 
+        self.browser.get(f"{self.proxy}/consul/tools/panel/dc1/kv/create")
+        self.fill("Value", "for one cluster")
+
         self.browser.get(f"{self.proxy}/plain/tools/panel")
         self.assertEqual(self.browser.current_url, f"{self.proxy}/plain/tools/panel/")
         self.log_in()
+        self.browser.get(f"{self.proxy}/plain/tools/panel/dc1/kv/create")
+        self.assertEqual(self.named("Value").get_attribute("value"), "")
         self.browser.get(f"{self.proxy}/plain/tools/panel/dc1/kv/a%2F%2Fb/edit")
         self.sees("The proxy in front of the agent would change this name")
 

@@ -1,25 +1,32 @@
 // What was typed and not saved yet. It survives other pages, Back and a reload, in this window, until the logout.
 import { html, useState } from "./vendor/preact-htm.js";
+import { apiPrefix } from "./options.js";
 import { forget, forgetAll, keep, load } from "./storage.js";
 
-const DRAFT = "txconsul:draft:";
+// Another prefix at the same host may be another cluster.
+const DRAFT = `txconsul:draft${apiPrefix}:`;
+
+function draftAt(place) {
+  const changes = load("sessionStorage", place) || {};
+  return { place, changes, restored: Object.keys(changes).length > 0 };
+}
 
 // name: of the edited object. stored: its saved fields. Only changed fields are kept, never a stored secret.
 export function useFields(name, stored) {
   const place = DRAFT + name;
-  const [changes, setChanges] = useState(() => load("sessionStorage", place) || {});
-  const [restored, setRestored] = useState(Object.keys(changes).length > 0);
+  const [last, setLast] = useState(() => draftAt(place));
+  // After Back, the same form may show another object.
+  const { changes, restored } = last.place === place ? last : draftAt(place);
   return {
     fields: { ...stored, ...changes },
     restored,
     set(more) {
       const next = { ...changes, ...more };
-      setChanges(next);
+      setLast({ place, changes: next, restored });
       keep("sessionStorage", place, next);
     },
     done() {
-      setChanges({});
-      setRestored(false);
+      setLast({ place, changes: {}, restored: false });
       forget("sessionStorage", place);
     },
   };

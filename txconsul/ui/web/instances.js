@@ -107,7 +107,7 @@ function instancesOfNode(node) {
   );
 }
 
-// Like useInstances, for those on a node.
+// Like useInstances, for those on a node. dc is null for a peer.
 export function useInstancesOfNode(dc, node) {
   const result = useMemo(() => ({ data: instancesOfNode(node) }), [node]);
   return useStatuses(dc, { node: node.Node }, result);

@@ -31,9 +31,12 @@ function current() {
 
 export const address = (...parts) => base + parts.map(encodeURIComponent).join("/");
 
-// The address of a service that is imported from a peer, or of one of this cluster if the peer is empty.
-export const serviceAddress = (peer, dc, ...parts) =>
-  (peer ? `${base}:${encodeURIComponent(peer)}/` : base) + [dc, "services", ...parts].map(encodeURIComponent).join("/");
+const addressIn = (peer, ...parts) =>
+  (peer ? `${base}:${encodeURIComponent(peer)}/` : base) + parts.map(encodeURIComponent).join("/");
+
+// The address of a service or a node that is imported from a peer, or of one of this cluster if the peer is empty.
+export const serviceAddress = (peer, dc, ...parts) => addressIn(peer, dc, "services", ...parts);
+export const nodeAddress = (peer, dc, ...parts) => addressIn(peer, dc, "nodes", ...parts);
 
 // The address of a folder of keys ("" is the first), or of a key with an action: "edit" or "create".
 export function keyAddress(dc, key, action) {

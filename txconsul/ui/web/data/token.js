@@ -10,8 +10,9 @@ export function storedToken() {
   return token?.SecretID ? token : null;
 }
 
-export function storeToken({ AccessorID, SecretID, Namespace, Partition, AuthMethod, IDPLogoutURL }) {
-  keep("localStorage", TOKEN, { AccessorID, SecretID, Namespace, Partition, AuthMethod, IDPLogoutURL });
+// CreatedHere: a login in this browser has created the token.
+export function storeToken({ AccessorID, SecretID, Namespace, Partition, AuthMethod, IDPLogoutURL, CreatedHere }) {
+  keep("localStorage", TOKEN, { AccessorID, SecretID, Namespace, Partition, AuthMethod, IDPLogoutURL, CreatedHere });
 }
 
 export const forgetToken = () => forget("localStorage", TOKEN);

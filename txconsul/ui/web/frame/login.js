@@ -49,14 +49,14 @@ export function logInWith(token) {
   changed();
 }
 
-// Tokens that a login by an auth method made end with the logout. Others only leave this browser.
+// A token that this browser's login has created ends with the logout. Others may be a program's, and are only forgotten.
 // That comes first: in an outage, the user must not stay logged in while the request waits.
-function logOut(token) {
-  const { SecretID: secret, IDPLogoutURL: logoutURL } = storedToken() || {};
+function logOut() {
+  const { SecretID: secret, IDPLogoutURL: logoutURL, CreatedHere } = storedToken() || {};
   forgetToken();
   forgetDrafts();
   changed();
-  if (token.AuthMethod) attempt(() => write("POST", "/v1/acl/logout", undefined, { secret }));
+  if (CreatedHere) attempt(() => write("POST", "/v1/acl/logout", undefined, { secret }));
   endSession(logoutURL);
 }
 
@@ -67,7 +67,7 @@ export async function finishLogin(callback) {
   try {
     const login = takeLogin(callback);
     go(login.page, { replace: true });
-    logInWith(await redeem(login, callback));
+    logInWith({ ...(await redeem(login, callback)), CreatedHere: true });
   } catch (problem) {
     showLogin(true, `The login has failed. ${reasonOf(problem)}`);
   }
@@ -96,7 +96,7 @@ export function Account() {
       ? html`<span title=${name}>Logged in as <strong>${name}</strong></span>`
       : html`<strong>Your token is no longer valid</strong>`
   }
-    <button class="small" onClick=${() => logOut(token)}>Log out</button></div>`;
+    <button class="small" onClick=${logOut}>Log out</button></div>`;
 }
 
 function whyNoLogin(error, method) {
@@ -129,7 +129,7 @@ export function Login() {
         ? await write("POST", "/v1/acl/login", { AuthMethod: method, BearerToken: secret }, { changes: false })
         : { ...(await readEvenIfStale(SELF, { secret })), SecretID: secret };
       setOpen(false);
-      logInWith(token);
+      logInWith({ ...token, CreatedHere: Boolean(method) });
     } catch (problem) {
       setError(whyNoLogin(problem, method));
     }

@@ -17,7 +17,7 @@ const pagesOf = (dc) => [
   ...MENU.map(([, path, name]) => ({ name, icon: path, to: pageAddress(dc, path) })),
   { name: "New key", icon: "kv", to: keyAddress(dc, "", "create") },
   { name: "New intention", icon: "intentions", to: address(dc, "intentions", "create") },
-  { name: "Settings", icon: "settings", to: address("settings") },
+  { name: "Settings", icon: "settings", to: address(dc, "settings") },
 ];
 
 // Where a token may not list all keys, it may still list the folder that is typed.

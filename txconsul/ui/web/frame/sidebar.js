@@ -100,6 +100,6 @@ export function Sidebar({ dc }) {
       <${PaletteButton} />
       <nav aria-label="Pages">
         ${SECTIONS.map((title) => html`<${Section} title=${title} dc=${dc} at=${at} marks=${marks} />`)}</nav>
-      <${Account} /><a class="settings" href=${address("settings")} aria-current=${at === "settings" ? "page" : null}>
+      <${Account} /><a class="settings" href=${address(dc, "settings")} aria-current=${at === "settings" ? "page" : null}>
         <${Icon} name="settings" />Settings</a></div></aside>`;
 }

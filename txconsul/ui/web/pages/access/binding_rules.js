@@ -32,7 +32,7 @@ export function BindingRules({ dc, method, rules }) {
 }
 
 function RuleForm({ dc, live }) {
-  const editor = useEditor({ dc, what: "binding-rule", id: live.ID }, live);
+  const editor = useEditor({ dc, what: "binding-rule", id: live.ID, owner: live.AuthMethod }, live);
   const { fields, set } = editor;
   const back = addressOfMethod(dc, fields.AuthMethod);
   const isTemplate = fields.BindType === "templated-policy";

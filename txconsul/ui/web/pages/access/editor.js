@@ -29,12 +29,13 @@ async function readCurrent({ dc, what, id, isGlobal }) {
   }
 }
 
-// target: {dc, what, id, isGlobal}; what is the object's path in the API, and a new one has no id.
+// target: {dc, what, id, isGlobal, owner}; what is the object's path in the API, and a new one has no id.
+// owner: the auth method of a binding rule.
 // live: the stored object, or the defaults of a new one.
 export function useEditor(target, live) {
-  const { dc, what, id = "" } = target;
+  const { dc, what, id = "", owner = "" } = target;
   // changes: the edited fields. base: their stored values when the user began to edit them.
-  const draft = useFields(`${dc} ${what} ${id}`, { changes: {}, base: {} });
+  const draft = useFields(`${dc} ${what} ${id || owner}`, { changes: {}, base: {} });
   const { changes, base } = draft.fields;
   const [newer, setNewer] = useState(null); // what saving has found, until the live object follows
   const stored = newer && newer.since === live.ModifyIndex ? newer.object : live;

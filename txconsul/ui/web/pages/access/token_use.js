@@ -2,14 +2,27 @@
 import { html, useEffect, useState } from "../../vendor/preact-htm.js";
 import { url, write } from "../../data/api.js";
 import { now } from "../../data/clock.js";
+import { followsChanges } from "../../settings.js";
 import { Ago, Elapsed, dateOf } from "../../time.js";
 
 const PAGE = 500; // as many as the agent takes in one request
+const REFRESH_MS = 15000; // for each of these requests
 const DAY_MS = 86400 * 1000;
 
 // {uses: Map by accessor ID, since, gaps}; {error} if it is not known; null until then.
 export function useTokenUse(dc, tokens) {
   const [result, setResult] = useState(null);
+  const [round, setRound] = useState(0);
+  useEffect(() => {
+    if (!result) return undefined;
+    const readAgain = () => {
+      if (document.hidden || !followsChanges()) return;
+      clearInterval(timer); // until the next result
+      setRound((before) => before + 1);
+    };
+    const timer = setInterval(readAgain, REFRESH_MS * Math.ceil((tokens?.length || 1) / PAGE));
+    return () => clearInterval(timer);
+  }, [result]);
   useEffect(() => {
     let current = true;
     const load = async () => {
@@ -31,7 +44,7 @@ export function useTokenUse(dc, tokens) {
     return () => {
       current = false;
     };
-  }, [dc, tokens?.length, tokens?.[0]?.AccessorID]);
+  }, [dc, round, tokens?.length, tokens?.[0]?.AccessorID]);
   return result;
 }
 

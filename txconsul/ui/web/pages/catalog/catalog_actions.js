@@ -27,9 +27,13 @@ const writeToAgent = (path, parameters = "") =>
 const deregister = (Datacenter, what) => write("PUT", "/v1/catalog/deregister", { Datacenter, ...what });
 
 // Unlike /v1/catalog/register, a transaction does not bring back a node that is gone.
-async function writeCheck(dc, Verb, Check) {
+async function writeChecks(dc, Verb, checks) {
   try {
-    await write("PUT", url`/v1/txn?dc=${dc}`, [{ Check: { Verb, Check } }]);
+    await write(
+      "PUT",
+      url`/v1/txn?dc=${dc}`,
+      checks.map((Check) => ({ Check: { Verb, Check } })),
+    );
   } catch (error) {
     if (error.status === 409) error.message = JSON.parse(error.message).Errors[0].What;
     throw error;
@@ -42,10 +46,37 @@ async function refuseIfAgentRuns(dc, node) {
   if (agentState(checks || []) === "alive") throw new Error(`Nothing was changed: the agent on ${node} is running.`);
 }
 
-// service: null for the node. checks: with those of the node.
-function maintenance(dc, node, service, checks) {
+// service: null for the node.
+const maintenanceCheck = (node, service) => ({
+  Node: node,
+  CheckID: service ? `_service_maintenance:${service.ID}` : "_node_maintenance",
+  Name: `${service ? "Service" : "Node"} Maintenance Mode`,
+  ServiceID: service?.ID || "",
+  ServiceName: service?.Service, // Consul checks the permission by it
+  Status: "critical",
+  Type: "maintenance",
+});
+
+// Without an agent, no alias check passes an instance's maintenance on to its sidecar, so this check does. It has an ID
+// of its own, so that the sidecar's own maintenance is neither replaced nor ended.
+function sidecarCheck(node, sidecar, id) {
+  const check = maintenanceCheck(node, sidecar);
+  return { ...check, CheckID: `${check.CheckID}:for:${id}` };
+}
+
+// service: null for the node. checks: with those of the node and of the sidecars.
+// isShared(sidecar): whether it also serves other instances.
+function maintenance(dc, node, service, checks, sidecars = [], isShared = () => false) {
   const id = service?.ID || "";
-  const isOn = Boolean(maintenanceOf(checks.filter((check) => (check.ServiceID || "") === id)));
+  const isStored = ({ CheckID }) => checks.some((check) => check.CheckID === CheckID);
+  const ofSidecars = (some) => some.map((sidecar) => sidecarCheck(node, sidecar, id));
+  const own = maintenanceCheck(node, service);
+  const current = maintenanceOf(checks.filter((check) => (check.ServiceID || "") === id));
+  const ending = [
+    ...(current ? [isStored(own) ? own : { ...own, CheckID: current.CheckID }] : []),
+    ...ofSidecars(sidecars).filter(isStored),
+  ];
+  const isOn = ending.length > 0;
   const label = isOn ? "End maintenance" : "Start maintenance…";
   const isLocal = servesPage(dc, node);
   const agent = agentState(checks);
@@ -55,28 +86,30 @@ function maintenance(dc, node, service, checks) {
     const command = `txconsul maint ${flags.filter(Boolean).join(" ")}`;
     return { label, command, unavailable: `Only the agent on ${node} can change its maintenance${when}.` };
   }
-  const check = {
-    Node: node,
-    CheckID: service ? `_service_maintenance:${id}` : "_node_maintenance",
-    Name: `${service ? "Service" : "Node"} Maintenance Mode`,
-    ServiceID: id,
-    ServiceName: service?.Service, // Consul checks the permission by it
-    Status: "critical",
-    Type: "maintenance",
-  };
+  const changed = isLocal ? [own] : isOn ? ending : [own, ...ofSidecars(sidecars.filter((one) => !isShared(one)))];
+  const shared = sidecars.find(isShared);
+  const except = shared ? `, except through ${shared.ID}, which also serves other instances` : "";
   const path = service ? url`/v1/agent/service/maintenance/${id}` : "/v1/agent/maintenance";
   const [subject, affected] = service ? [id, "The instance gets"] : [node, "Its instances get"];
   return {
     label,
-    needs: [service ? ["service", "write", service.Service] : ["node", "write", node]],
+    needs: service ? changed.map((check) => ["service", "write", check.ServiceName]) : [["node", "write", node]],
     asksReason: !isOn,
     question: isOn
       ? [`End the maintenance of ${subject}?`, `${affected} requests again if the checks pass.`, "End the maintenance"]
-      : [`Start the maintenance of ${subject}?`, `${affected} no requests until it ends.`, "Start the maintenance"],
+      : [
+          `Start the maintenance of ${subject}?`,
+          `${affected} no requests until it ends${except}.`,
+          "Start the maintenance",
+        ],
     run: (reason = "") =>
       isLocal
         ? writeToAgent(path, url`&enable=${!isOn}&reason=${reason}`)
-        : writeCheck(dc, isOn ? "delete" : "set", { ...check, Notes: reason }),
+        : writeChecks(
+            dc,
+            isOn ? "delete" : "set",
+            changed.map((check) => ({ ...check, Notes: reason })),
+          ),
     done: isOn ? "The maintenance has ended." : "The maintenance has started.",
   };
 }
@@ -176,10 +209,15 @@ function forceLeave(dc, node, isServer) {
 const onNode = (node, actions) => actions.map((action) => ({ where: node, ...action }));
 const isServersService = (service) => service.ID === "consul"; // the leader registers it for each server
 
-export function actionsOfInstance(dc, instance) {
-  const { Node: node, Service: service, checks } = instance;
+// all: the instances of its service on its node.
+export function actionsOfInstance(dc, instance, all) {
+  const { Node: node, Service: service, checks, sidecars } = instance;
+  const isShared = (sidecar) => all.some((other) => other !== instance && other.sidecars.includes(sidecar));
   if (isServersService(service)) return [];
-  return onNode(node.Node, [maintenance(dc, node.Node, service, checks), deregisterInstance(dc, instance)]);
+  return onNode(node.Node, [
+    maintenance(dc, node.Node, service, checks, sidecars, isShared),
+    deregisterInstance(dc, instance),
+  ]);
 }
 
 export function actionsOfNode(dc, node) {

@@ -3,7 +3,7 @@ import { html } from "../../vendor/preact-htm.js";
 import { Since, Status } from "../../health.js";
 import { addressOf, hostAndPort, isProxy, ports, useInstances } from "../../instances.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs, Tags } from "../../parts.js";
-import { address, serviceAddress } from "../../router.js";
+import { address, nodeAddress, serviceAddress } from "../../router.js";
 import { Actions, Commands, actionsOfInstance } from "./catalog_actions.js";
 import { causesOf, useCheckTimes } from "./catalog_rows.js";
 import { Checks, Notices } from "./checks.js";
@@ -55,7 +55,7 @@ function Summary({ dc, peer, instance, timeOf }) {
   const destination = isProxy(service) && service.Proxy.DestinationServiceName;
   const facts = [
     ["Status", html`<${Status} status=${instance.status} /> <${Since} of=${timeOf(causesOf(instance.checks)[0])} />`],
-    ["Node", peer ? node.Node : html`<a href=${address(dc, "nodes", node.Node)}>${node.Node}</a>`],
+    ["Node", html`<a href=${nodeAddress(peer, dc, node.Node)}>${node.Node}</a>`],
     ["Address", addressOf(instance)],
     ["Ports", ports(service)],
     ["Kind", service.Kind],
@@ -83,7 +83,7 @@ export function Instance({ dc, peer, name, node, id, tab }) {
   const result = useInstances(dc, peer, name, node);
   const timeOf = useCheckTimes(peer ? null : dc, { service: name, node });
   const instance = result.data?.find(({ Service: service }) => service.ID === id);
-  const actions = instance && !peer ? actionsOfInstance(dc, instance) : [];
+  const actions = instance && !peer ? actionsOfInstance(dc, instance, result.data) : [];
   const others = serviceAddress(peer, dc, name, "instances");
   const trail = [peer ? [peer, address(dc, "peers", peer)] : ["Services", address(dc, "services")], [name, others]];
   return html`<${Heading} title=${id} note=${`on ${node}`} trail=${trail}><${Actions} dc=${dc} actions=${actions} /><//>

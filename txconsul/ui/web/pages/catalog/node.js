@@ -8,7 +8,7 @@ import { useLive } from "../../data/live.js";
 import { useVersions } from "../../data/members.js";
 import { options } from "../../options.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs } from "../../parts.js";
-import { address } from "../../router.js";
+import { address, nodeAddress } from "../../router.js";
 import { Actions, Commands, actionsOfNode } from "./catalog_actions.js";
 import { InstanceList, causesOf, useCheckTimes } from "./catalog_rows.js";
 import { Checks, Notices } from "./checks.js";
@@ -17,10 +17,10 @@ import { Sessions } from "./sessions.js";
 
 const AGENTS = { alive: "alive", failed: "does not respond", none: "none: an external node" };
 
-const Services = ({ dc, result, instances, timeOf }) =>
+const Services = ({ dc, peer, result, instances, timeOf }) =>
   html`<${Loaded} of=${instances} what="Instances">${(all) =>
     all.length
-      ? html`<${InstanceList} dc=${dc} instances=${all} timeOf=${timeOf} onNode />`
+      ? html`<${InstanceList} dc=${dc} peer=${peer} instances=${all} timeOf=${timeOf} onNode />`
       : html`<${Nothing} result=${result} title="No services">Nothing is registered on this node.<//>`}<//>`;
 
 const Metadata = ({ node }) =>
@@ -30,51 +30,55 @@ const Metadata = ({ node }) =>
       : html`<${Empty} title="No metadata">The configuration of the node's agent sets it: <code>node_meta</code>.<//>`
   }<${Pairs} title="Tagged addresses" pairs=${node.TaggedAddresses} />`;
 
+// [name in the address, text, component, whether it is only for a node of this cluster]
 const TABS = [
   [
     "health-checks",
     "Checks",
-    ({ dc, node, timeOf }) => html`<${Checks} dc=${dc} checks=${node.Checks || []} timeOf=${timeOf} />`,
+    ({ dc, peer, node, timeOf }) =>
+      html`<${Checks} dc=${dc} peer=${peer} checks=${node.Checks || []} timeOf=${timeOf} />`,
   ],
   ["service-instances", "Services", Services],
-  ["lock-sessions", "Lock sessions", ({ dc, node }) => html`<${Sessions} dc=${dc} node=${node.Node} />`],
-  ["round-trip-time", "Round-trip times", ({ dc, node }) => html`<${RoundTrips} dc=${dc} node=${node.Node} />`],
+  ["lock-sessions", "Lock sessions", ({ dc, node }) => html`<${Sessions} dc=${dc} node=${node.Node} />`, true],
+  ["round-trip-time", "Round-trip times", ({ dc, node }) => html`<${RoundTrips} dc=${dc} node=${node.Node} />`, true],
   ["metadata", "Metadata", Metadata],
 ];
 
-function Summary({ dc, node, instances: { data: instances = [] }, timeOf }) {
+function Summary({ dc, peer, node, instances: { data: instances = [] }, timeOf }) {
   const versionOf = useVersions(dc);
   const unseen = useUnseen();
   const checks = ownChecks(node);
+  const agent = unseen.has(node.Node) ? "not seen since a start or a restore" : AGENTS[agentState(checks)];
   const facts = [
     ["Status", html`<${Status} status=${statusOfNode(node, unseen)} /> <${Since} of=${timeOf(causesOf(checks)[0])} />`],
     ["Instances", instances.length ? html`<${ServiceHealth} service=${proportions(instances)} />` : ""],
     ["Address", node.Address],
-    ["Agent", unseen.has(node.Node) ? "not seen since a start or a restore" : AGENTS[agentState(checks)]],
+    peer ? ["Imported from", html`<a href=${address(dc, "peers", peer)}>${peer}</a>`] : ["Agent", agent],
     ["Version", versionOf(node)],
   ];
   return html`<${Facts} across facts=${facts} />`;
 }
 
-function Details({ dc, result, tab }) {
+function Details({ dc, peer, result, tab }) {
   const node = result.data;
-  const timeOf = useCheckTimes(dc, { node: node.Node });
-  const instances = useInstancesOfNode(dc, node);
-  const page = { dc, result, node, instances, timeOf };
-  const [at, , Content] = TABS.find(([part]) => part === tab) || TABS[0];
+  const timeOf = useCheckTimes(peer ? null : dc, { node: node.Node });
+  const instances = useInstancesOfNode(peer ? null : dc, node);
+  const page = { dc, peer, result, node, instances, timeOf };
+  const tabs = TABS.filter(([, , , onlyOwn]) => !(peer && onlyOwn));
+  const [at, , Content] = tabs.find(([part]) => part === tab) || TABS[0];
   return html`<${Notices} node=${node.Node} checks=${ownChecks(node)} /><${Summary} ...${page} />
-    <${Tabs} at=${at} tabs=${TABS.map(([part, text]) => [part, address(dc, "nodes", node.Node, part), text])} />
+    <${Tabs} at=${at} tabs=${tabs.map(([part, text]) => [part, nodeAddress(peer, dc, node.Node, part), text])} />
     <${Content} ...${page} />`;
 }
 
-export function Node({ dc, name, tab }) {
-  const result = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}`);
-  const actions = result.data ? actionsOfNode(dc, result.data) : [];
+export function Node({ dc, peer, name, tab }) {
+  const result = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}` + (peer ? url`&peer=${peer}` : ""));
+  const actions = result.data && !peer ? actionsOfNode(dc, result.data) : [];
   return html`<${Heading} title=${name} trail=${[["Nodes", address(dc, "nodes")]]}>
       <${Actions} dc=${dc} actions=${actions} /><//>
     <${Loaded} of=${result} what="The node">${(node) =>
       node
-        ? html`<${Details} dc=${dc} result=${result} tab=${tab} /><${Commands} actions=${actions} />`
+        ? html`<${Details} dc=${dc} peer=${peer} result=${result} tab=${tab} /><${Commands} actions=${actions} />`
         : html`<${Empty} title="There is no such node">It may have left ${dc}${
             options.accessControl ? ", or you have no permission to read it" : ""
           }. <a href=${address(dc, "nodes")}>See all nodes</a><//>`}<//>`;

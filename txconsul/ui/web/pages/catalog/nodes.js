@@ -8,7 +8,7 @@ import { useUnseen } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
 import { useVersions } from "../../data/members.js";
 import { Heading, Loaded, Nothing, plural } from "../../parts.js";
-import { address, useRoute } from "../../router.js";
+import { nodeAddress, useRoute } from "../../router.js";
 import {
   FilteredList,
   Reasons,
@@ -70,10 +70,10 @@ function NodeRow({ dc, node, leader, since, isFlapping }) {
   const role = server ? (`${node.Address}:${server.Port}` === leader ? "leader" : "server") : isExternal && "external";
   const health = html`<${Status} status=${node.status} />
     ${isFailing(node.ofServices) && html`<div class=${`of-services ${node.ofServices}`}>services fail</div>`}`;
-  return html`<${Row} to=${address(dc, "nodes", node.Node)} health=${health}
-    title=${node.Node} mark=${role} detail=${`${node.Address} · ${plural(services.length, "service")}`}
+  return html`<${Row} to=${nodeAddress(node.PeerName, dc, node.Node)} health=${health}
+    title=${node.Node} mark=${node.PeerName ? `from ${node.PeerName}` : role} detail=${`${node.Address} · ${plural(services.length, "service")}`}
     since=${node.status !== "passing" && since} isFlapping=${isFlapping}>
-    <${Reasons} checks=${node.causes} whereOf=${(check) => check.ServiceName} />
+    <${Reasons} checks=${node.causes} whereOf=${(check) => check.ServiceName} noOutput=${node.PeerName && ""} />
     ${!node.causes.length && html`<span class="soft">${node.version}</span>`}<//>`;
 }
 
@@ -103,8 +103,9 @@ export function Nodes({ dc }) {
   const versions = valueChoices("version", "Version", nodes, minorVersions, query);
   const choices = [STATUS, ...versions.map((choice) => ({ ...choice, test: hasVersion })), SORT];
   const row = (node) =>
-    html`<${NodeRow} key=${node.Node} dc=${dc} node=${node} leader=${leader} isFlapping=${flapping.node(node.Node)}
-      since=${times.get(node.Node) || (failing === null && {})} />`;
+    html`<${NodeRow} key=${`${node.PeerName} ${node.Node}`} dc=${dc} node=${node} leader=${leader}
+      isFlapping=${!node.PeerName && flapping.node(node.Node)}
+      since=${!node.PeerName && (times.get(node.Node) || (failing === null && {}))} />`;
   return html`<${Heading} title="Nodes" note=${nodes.length ? headingNote(nodes, result) : ""} />
     <${Loaded} of=${result} what="Nodes">${() =>
       nodes.length

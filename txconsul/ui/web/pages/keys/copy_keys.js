@@ -17,6 +17,7 @@ import {
   stored,
   transact,
 } from "./key_requests.js";
+import { ReplicatedTarget, useReplications } from "./replicated.js";
 
 const BYTES_MAX = 500000; // of a transaction; an agent takes 512 KiB by default
 const REQUESTS_AT_ONCE = 3;
@@ -128,6 +129,8 @@ function NewName({ dc, from, isFolder, renames, filtered, end }) {
   const [input, setInput] = useState(from);
   const to = isFolder ? input.replace(/\/*$/, "/") : input;
   const may = usePermissions(dc, [["key", "write", to]]);
+  const replicated = useReplications(dc);
+  const isLoading = !replicated.replications && !replicated.error;
   const intoItself = isFolder && to !== from && to.startsWith(from);
   const verb = renames ? "Rename" : "Copy";
   const label = renames ? `New name of the ${isFolder ? "folder" : "key"}` : "Name of the copy";
@@ -142,9 +145,13 @@ function NewName({ dc, from, isFolder, renames, filtered, end }) {
     <label class="field">${label}
       <input required autofocus value=${input} onInput=${(event) => setInput(event.target.value)} /></label>
     ${intoItself && html`<p class="problem">A folder cannot be copied into itself.</p>`}
-    ${to !== from && html`<${Missing} permission=${may} />`}
+    ${
+      to !== from &&
+      html`<${Missing} permission=${may} />
+      <${ReplicatedTarget} of=${replicated} name=${to} isFolder=${isFolder} />`
+    }
     <div class="actions"><button type="button" onClick=${() => end("")}>Cancel</button>
-      <button class="main" disabled=${to === from || intoItself || !may.all}>${verb}</button></div></form><//>`;
+      <button class="main" disabled=${to === from || intoItself || isLoading || !may.all}>${verb}</button></div></form><//>`;
 }
 
 // The two buttons. needs: the permissions to delete the old keys. unavailable, notRenamed: why both, or one, are disabled.

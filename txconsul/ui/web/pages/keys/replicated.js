@@ -11,11 +11,28 @@ const covers = (replication, name) =>
   name.startsWith(replication.Destination) &&
   !replication.Exclude?.some((excluded) => sourceOf(replication, name).startsWith(excluded));
 
-// name: of a key or a folder. Consul's servers copy no keys and respond with an error, so an error is not shown.
-export function Replicated({ dc, name }) {
+// {replications}, {error}, or {} while it is loading. Consul's servers copy no keys, and respond with an error.
+export function useReplications(dc) {
   const path = url`/v1/txconsul/kv/replication?dc=${dc}`;
-  const { data } = useParts(path, (_, signal) => readEvenIfStale(path, { signal }));
-  const replication = data?.[0]?.find((one) => covers(one, name));
+  const { data, error } = useParts(path, (_, signal) => readEvenIfStale(path, { signal }));
+  if (/does not replicate keys/.test(error?.message)) return { replications: [] };
+  return data ? { replications: data[0] || [] } : { error };
+}
+
+// The warning before keys get a new name. of: the result of useReplications.
+export function ReplicatedTarget({ of: { replications, error }, name, isFolder }) {
+  const found = replications?.find((one) => covers(one, name) || (isFolder && one.Destination.startsWith(name)));
+  if (!found && !error) return null;
+  const text = found
+    ? `Keys that begin with "${found.Destination}" are replicated from the datacenter ${found.SourceDatacenter}.` +
+      " Those that it does not have are deleted within about a minute, and their values are lost."
+    : `It is not known whether replication from another datacenter would delete the new keys. ${error.message}`;
+  return html`<p class="note warning" role="alert">${text}</p>`;
+}
+
+// name: of a key or a folder.
+export function Replicated({ dc, name }) {
+  const replication = useReplications(dc).replications?.find((one) => covers(one, name));
   if (!replication) return null;
   const { SourceDatacenter } = replication;
   const source = sourceOf(replication, name);

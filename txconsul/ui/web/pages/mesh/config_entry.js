@@ -68,7 +68,8 @@ async function deleteEntry(dc, entry, seenText) {
   const [kind, name] = [entry.Kind, nameOfEntry(entry)];
   const { primary } = await validateDeletion(dc, kind, entry.Name);
   const users = KINDS.get(kind)?.resource === "operator" ? "The servers" : "Proxies and gateways";
-  const text = `${users} in all datacenters follow at once. This cannot be undone.`;
+  const jwt = kind === "service-intentions" && seenText.includes('"JWT": {') ? "Its JWT requirements end too. " : "";
+  const text = `${jwt}${users} in all datacenters follow at once. This cannot be undone.`;
   if (!(await askToConfirm(`Delete ${kind} ${name}?`, text, "Delete"))) return false;
   await changeEntry(primary, kind, name, (now) => {
     if (now && shownText(now) !== seenText) throw new Conflict(now);

@@ -54,18 +54,19 @@ export async function validate(dc, body, { deletes = false, signal } = {}) {
 export const validateDeletion = (dc, kind, name) =>
   validate(dc, JSON.stringify({ Kind: kind, Name: name }), { deletes: true });
 
-// change: gets the stored entry or null, and returns the text of the new one, or null to delete it. It may throw a
-// Conflict. It is called again if the entry changes before the write.
+// change: gets the stored entry or null, and returns the text of the new one, null to delete it, or false to cancel.
+// It may throw a Conflict. It is called again if the entry changes before the write. Resolves to false if it cancels.
 export async function changeEntry(primary, kind, name, change) {
   for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
     const stored = await readEntry(primary, kind, name);
     const text = await change(stored);
-    if (text === null && !stored) return;
+    if (text === false) return false;
+    if (text === null && !stored) return true;
     const cas = url`&cas=${stored?.ModifyIndex ?? 0}`;
     const done = await (text === null
       ? write("DELETE", entryPath(primary, kind, name) + cas)
       : write("PUT", url`/v1/config?dc=${primary}` + cas, text));
-    if (done) return;
+    if (done) return true;
   }
   throw new Error(
     `Nothing was saved: check-and-set failed ${ATTEMPTS} times.` +

@@ -68,13 +68,15 @@ export function parseExactly(text) {
   return at < text.length ? fail("there is more after the end") : whole;
 }
 
-// Indented JSON.
+// Indented JSON. Below the top level, names are sorted: servers differ in the order of a map.
 export function formatExactly(value, indent = "") {
   if (value instanceof Digits) return value.text;
   if (value === null || typeof value !== "object") return JSON.stringify(value);
   const inner = `${indent}  `;
   const isList = Array.isArray(value);
-  const lines = Object.entries(value)
+  const members = Object.entries(value);
+  if (indent && !isList) members.sort(([a], [b]) => (a < b ? -1 : 1));
+  const lines = members
     .filter(([, item]) => item !== undefined)
     .map(([name, item]) => inner + (isList ? "" : `${JSON.stringify(name)}: `) + formatExactly(item, inner));
   const [opening, closing] = isList ? "[]" : "{}";

@@ -4,11 +4,13 @@ import { Action } from "../../action.js";
 import { url } from "../../data/api.js";
 import { ConflictNote } from "../../conflict.js";
 import { attempt, notify } from "../../dialog.js";
+import { reviewThenSave } from "../../text/diff.js";
 import { Restored, useFields } from "../../draft.js";
 import { useLive } from "../../data/live.js";
 import { Conditions } from "./conditions.js";
 import { Conflict } from "./entry_requests.js";
 import { changeIntention, ruleOf, sameRule } from "./intention_requests.js";
+import { formatExactly } from "./exact_json.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, useRoute } from "../../router.js";
@@ -23,6 +25,18 @@ const ACCESSES = [
 ];
 
 const Absent = () => html`<${Empty} title="There is no such intention">It may have been deleted.<//>`;
+
+const countJWTs = (rule) => rule?.Permissions.filter((permission) => permission.JWT?.Providers?.length).length || 0;
+
+// Show how a stored rule would change. Resolves to true if the user agrees.
+const review = (name, before, after) =>
+  reviewThenSave({
+    title: `Save ${name}?`,
+    text: countJWTs(after) < countJWTs(before) && "A JWT requirement is removed with its permission.",
+    label: "Stored → yours",
+    before: `${formatExactly(before)}\n`,
+    after: `${formatExactly(after)}\n`,
+  });
 
 function exactPath(dc, { peer, source, destination }) {
   const from = peer ? `peer:${peer}/default/${source}` : source;
@@ -94,10 +108,11 @@ function Form({ dc, stored, ends }) {
       setSaving(false);
     }
   };
-  const save = (event) => {
+  const save = async (event) => {
     event.preventDefault();
     if (!fields.Action && !fields.Permissions.length) return notify("Add at least one permission.", "critical");
     const rule = { ...ruleOf(fields), ...(fields.Action && { Permissions: [] }) };
+    if (seen && !(await review(`${sourceOf(source, peer)} → ${nameOf(destination)}`, seen, rule))) return undefined;
     return attempt(() => change(rule, "The intention is saved."));
   };
   const rename = (names) => {
@@ -117,7 +132,8 @@ function Form({ dc, stored, ends }) {
   const question = [
     "Delete this intention?",
     `Connections from ${sourceOf(source, peer)} to ${nameOf(destination)} are then decided` +
-      ` by the next intention that fits, or by the default policy.`,
+      ` by the next intention that fits, or by the default policy.` +
+      (countJWTs(seen) ? " The JWT requirements of its permissions are deleted with it." : ""),
     "Delete",
   ];
   const conflict = html`<${ConflictNote} title=${title} keep=${!seen && "Replace it when I save"}
@@ -132,7 +148,7 @@ function Form({ dc, stored, ends }) {
     <${Kept} dc=${dc} stored=${stored} destination=${destination} /><${Missing} permission=${may} />
     <div class="actions">${stored && remove}<i class="space"></i>
       <a class="button" href=${address(dc, "intentions")} onClick=${draft.done}>Cancel</a>
-      <button class="main" disabled=${!may.all || conflicts || saving}>Save</button></div></form>`;
+      <button class="main" disabled=${!may.all || conflicts || saving}>${seen ? "Save…" : "Save"}</button></div></form>`;
 }
 
 export function Intention({ dc, id }) {

@@ -46,9 +46,18 @@ function changeById(dc, old, ends, rule) {
 const askToConvert = (destination) =>
   askToConfirm(
     "Convert the legacy intentions?",
-    `The intentions for ${destination} were made with the legacy API, which has no permissions. They all lose their IDs` +
-      " and their metadata, and tools can no longer change them by ID.",
+    `The intentions for ${destination} were made with the legacy API, which has no permissions and no peers. They all` +
+      " lose their IDs and their metadata, and tools can no longer change them by ID.",
     "Convert and save",
+  );
+
+// An entry cannot exist without a source, so its JWT requirement is deleted with the last one.
+const askToDeleteJWT = (destination) =>
+  askToConfirm(
+    "Also delete the JWT requirement?",
+    `This is the last intention for ${destination}, so its JWT requirement is deleted too, and later intentions do not` +
+      " get it back. To keep it, create the next intention first, or change this one to Deny.",
+    "Delete",
   );
 
 // ends: {peer, source, destination}. seen: the rule that the user has seen, or null. rule: the new one, or null to
@@ -58,10 +67,13 @@ export async function changeIntention(dc, ends, seen, rule) {
   const entry = await readEntry(primary, KIND, ends.destination);
   const old = unchangedSource(entry, ends, seen);
   if (entry?.Sources?.some((source) => source.LegacyID)) {
-    if (!rule?.Permissions.length)
+    if (!rule?.Permissions.length && !ends.peer)
       return changeById(primary, old, { ...ends, destination: entry.Name }, rule).then(() => true);
     if (!(await askToConvert(entry.Name))) return false;
   }
-  await changeEntry(primary, KIND, ends.destination, (stored) => changedEntry(stored, ends, seen, rule));
-  return true;
+  return changeEntry(primary, KIND, ends.destination, async (stored) => {
+    const text = changedEntry(stored, ends, seen, rule);
+    const losesJWT = text === null && stored.JWT?.Providers?.length > 0;
+    return losesJWT && !(await askToDeleteJWT(stored.Name)) ? false : text;
+  });
 }
