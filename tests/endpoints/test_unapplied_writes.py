@@ -17,18 +17,30 @@ from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnOp, TxnRequest, TxnServiceOp, TxnSessionOp
 
 
-def _endings(node, session, status="critical"):
-    """Return commands that can end a session on a node. The first two write a check."""
-    check = HealthCheck(node=node, check_id="c", status=status)
+def _failures(node, check_id, service_id, status="critical"):
+    """Return commands that fail or remove a check of a service. The first two write the check."""
+    check = HealthCheck(node=node, check_id=check_id, service_id=service_id, status=status)
     ops = (
         TxnOp(check=TxnCheckOp(verb="set", check=check)),
         TxnOp(check=TxnCheckOp(verb="delete", check=replace(check, status="passing"))),
-        TxnOp(node=TxnNodeOp(verb="delete", node=Node(node=node))),
-        TxnOp(service=TxnServiceOp(verb="delete-cas", node=node)),
-        TxnOp(session=TxnSessionOp(verb="delete", session=Session(id=session))),
+        TxnOp(service=TxnServiceOp(verb="delete-cas", node=node, service=NodeService(id=service_id))),
     )
     return [
         RegisterRequest(node=node, checks=(check,)),
+        *[TxnRequest(ops=(op,)) for op in ops],
+        DeregisterRequest(node=node, check_id=check_id),
+        DeregisterRequest(node=node, service_id=service_id),
+    ]
+
+
+def _endings(node, session, status="critical"):
+    """Return commands that can end a session with the check C{c} of the service C{s}. The first two write the check."""
+    ops = (
+        TxnOp(node=TxnNodeOp(verb="delete", node=Node(node=node))),
+        TxnOp(session=TxnSessionOp(verb="delete", session=Session(id=session))),
+    )
+    return [
+        *_failures(node, "C", "S", status),
         *[TxnRequest(ops=(op,)) for op in ops],
         DeregisterRequest(node=node),
         SessionRequest(op="destroy", session=Session(id=session)),
@@ -36,11 +48,16 @@ def _endings(node, session, status="critical"):
 
 
 class LockDelayTests(EndpointTestCase):
-    """A session on the node C{n} holds a key."""
+    """A session on the node C{n} holds a key. It has the check C{c} of the service C{s}, but not C{d} of C{t}."""
 
     def hold(self, delay):
-        session, entry = Session(id=an_id(1), node="n", lock_delay=delay), DirEntry(key=b"k", session=an_id(1))
-        self.served.write(Command.REGISTER, RegisterRequest(node="n", address="a", id=an_id(7)))
+        session = Session(id=an_id(1), node="n", lock_delay=delay, checks=("c",))
+        entry = DirEntry(key=b"k", session=an_id(1))
+        for check_id, id in ("cs", "dt"):
+            check = HealthCheck(node="n", check_id=check_id, service_id=id, status="passing")
+            service = NodeService(id=id, service=id)
+            registration = RegisterRequest(node="n", address="a", id=an_id(7), service=service, check=check)
+            self.served.write(Command.REGISTER, registration)
         self.served.write(Command.SESSION, SessionRequest(op="create", session=session))
         self.served.write(Command.KVS, KVSRequest(op="lock", dir_ent=entry))
 
@@ -63,6 +80,22 @@ class LockDelayTests(EndpointTestCase):
         self.hold(1)
         self.assertEqual(self.refusals(_endings("o", an_id(3)) + _endings("n", "", "passing")[:2]), (False, False))
 
+    def test_other_service(self):
+        """Other services and checks of the holder's node do not count."""
+        self.hold(1)
+        self.assertEqual(self.refusals(_failures("n", "d", "t")), (False, False))
+
+    def test_imported_node(self):
+        """A peer's node with the same name does not count."""
+        self.hold(1)
+        self.assertEqual(self.refusals([DeregisterRequest(node="n", peer_name="p")]), (False, False))
+
+    def test_moved_check(self):
+        """The removal of a service counts if a proposal gives it the session's check."""
+        self.hold(1)
+        move = _failures("n", "c", "t", "passing")[0]
+        self.assertEqual(self.refusals([move, DeregisterRequest(node="n", service_id="t")]), (True, True))
+
     def test_renamed(self):
         """A write of a node counts if it gives another name to the ID of the holder's node."""
         self.hold(1)
@@ -71,13 +104,39 @@ class LockDelayTests(EndpointTestCase):
             for command in (RegisterRequest(node=name, id=id), TxnRequest(ops=(op,))):
                 self.assertEqual(self.refusals([command]), (ends, ends), command)
 
+    def follow(self, node="n", check_id="c"):
+        """Return a command that lets a check follow the sessions with the name C{x}."""
+        definition = HealthCheckDefinition(session_name="x")
+        check = HealthCheck(node=node, check_id=check_id, status="passing", type="session", definition=definition)
+        return RegisterRequest(node=node, skip_node_update=True, checks=(check,))
+
+    def test_chain(self):
+        """Another check counts if its session is followed by the holder's check. Both may be only proposed."""
+        self.hold(1)
+        other = SessionRequest(op="create", session=Session(id=an_id(3), node="n", name="x", checks=("d",)))
+        proposed = [(Command.REGISTER, self.follow()), (Command.SESSION, other)]
+        for applied in range(3):
+            for ids, ends in (("dt", True), ("eu", False)):
+                for failure in _failures("n", *ids):
+                    commands = [*(command for _, command in proposed[applied:]), failure]
+                    self.assertEqual(self.refusals(commands), (ends, ends), commands)
+            for write in proposed[applied : applied + 1]:
+                self.served.write(*write)
+
+    def test_other_session_check(self):
+        """The end of a session does not count if the holder has no check that follows one."""
+        self.hold(1)
+        self.served.write(Command.REGISTER, self.follow(check_id="e"))
+        self.served.write(
+            Command.SESSION, SessionRequest(op="create", session=Session(id=an_id(3), node="n", name="x"))
+        )
+        self.assertEqual(self.refusals([SessionRequest(op="destroy", session=Session(id=an_id(3)))]), (False, False))
+
     def test_session_check(self):
-        """The end of another session counts if a check on the holder's node follows it."""
+        """The end of another session counts if the holder's check follows it."""
         self.hold(1)
         for node in "no":
-            definition = HealthCheckDefinition(session_name="x")
-            check = HealthCheck(node=node, check_id="c", type="session", definition=definition)
-            self.served.write(Command.REGISTER, RegisterRequest(node=node, skip_node_update=True, checks=(check,)))
+            self.served.write(Command.REGISTER, self.follow(node))
         for number, node, name, ends in ((3, "n", "x", True), (4, "n", "y", False), (5, "o", "x", False)):
             other = Session(id=an_id(number), node=node, name=name)
             self.served.write(Command.SESSION, SessionRequest(op="create", session=other))

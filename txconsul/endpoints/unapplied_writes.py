@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from txconsul.records.acl import objects as acl
@@ -16,6 +17,8 @@ from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.txn import TxnCheckOp, TxnNodeOp, TxnRequest, TxnServiceOp, TxnSessionOp
 from txconsul.state.db.uuid_keys import digits
+from txconsul.state.schema.names import SESSION_CHECK
+from txconsul.state.schema.tables import session_check_ids
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -87,37 +90,104 @@ def may_begin_lock_delay(store: Store, leader: LeaderContext, wanted: DirEntry) 
         holder = None if entry is None else tables.sessions.rows.get(entry.session.lower())
         if holder is None or holder.lock_delay <= 0 or holder.id == wanted.session.lower():
             continue
-        if any(_may_end(tables, command, holder) for command in commands if type(command) in _ENDING_SESSIONS):
+        if _NodeChanges(tables, holder.node, commands).may_end(holder):
             return True
     return False
 
 
-def _may_end(tables: Tables, write: object, session: Session) -> bool:
-    """Return whether a command, or a part of one, destroys a session, or fails or removes something on its node."""
-    node = session.node.lower()
-    match write:
-        case SessionRequest(op="destroy") | TxnSessionOp():
-            ended = tables.sessions.rows.get(write.session.id.lower())
-            if ended is None or ended.node.lower() != node:
-                return False
-            return ended.id == session.id or (node, ended.name) in tables.checks_by_session_name
-        case DeregisterRequest() | TxnServiceOp(verb="delete" | "delete-cas"):
-            return write.node.lower() == node
-        case TxnNodeOp(verb="delete" | "delete-cas"):
-            return write.node.node.lower() == node
-        case TxnCheckOp(verb="delete" | "delete-cas"):
-            return write.check.node.lower() == node
-        case TxnCheckOp(verb="set" | "cas"):
-            return _may_end(tables, write.check, session)
-        case HealthCheck():
-            return write.node.lower() == node and write.status in ("", CRITICAL)
-        case RegisterRequest() if write.node.lower() == node:
-            return any(_may_end(tables, check, session) for check in (write.check, *(write.checks or ())))
-        case TxnNodeOp(verb="set" | "cas") if write.node.node.lower() != node:
-            return _may_end(tables, write.node, session)
-        case RegisterRequest() | Node():  # another name for its ID deletes the node
-            return node in tables.nodes_by_id.unsorted_keys(write.id.lower())
-        case TxnRequest():
-            parts = (op.node or op.service or op.check or op.session for op in write.ops or () if op.kv is None)
-            return any(_may_end(tables, part, session) for part in parts)
-    return False
+class _NodeChanges:
+    """What commands may do to the sessions and checks of one node. Names and IDs are in lower case."""
+
+    def __init__(self, tables: Tables, node: str, commands: Iterable[object]) -> None:
+        self._tables = tables
+        self._node = node.lower()
+        self._is_removed = False
+        self._removed_services: set[str] = set()
+        #: The checks that become critical or are removed.
+        self._failed_checks: set[str] = set()
+        self._written_checks: list[HealthCheck] = []
+        self._created_sessions: list[Session] = []
+        self._destroyed_sessions: set[str] = set()
+        for command in commands:
+            if type(command) in _ENDING_SESSIONS:
+                self._add(command)
+
+    def _add(self, write: object) -> None:
+        """Add a command, or a part of one."""
+        node = self._node
+        match write:
+            case SessionRequest(op="destroy") | TxnSessionOp():
+                self._destroyed_sessions.add(write.session.id.lower())
+            case SessionRequest(op="create") if write.session.node.lower() == node:
+                self._created_sessions.append(write.session)
+            case DeregisterRequest(peer_name="") if write.node.lower() == node:
+                if write.service_id:
+                    self._removed_services.add(write.service_id.lower())
+                elif write.check_id:
+                    self._failed_checks.add(write.check_id.lower())
+                else:
+                    self._is_removed = True
+            case TxnServiceOp(verb="delete" | "delete-cas") if write.node.lower() == node:
+                self._removed_services.add(write.service.id.lower())
+            case TxnNodeOp(verb="delete" | "delete-cas") if write.node.node.lower() == node:
+                self._is_removed = True
+            case TxnCheckOp(verb="delete" | "delete-cas") if write.check.node.lower() == node:
+                self._failed_checks.add(write.check.check_id.lower())
+            case TxnCheckOp(verb="set" | "cas"):
+                self._add(write.check)
+            case HealthCheck() if write.node.lower() == node:
+                self._written_checks.append(write)
+                if write.status in ("", CRITICAL):
+                    self._failed_checks.add(write.check_id.lower())
+            case RegisterRequest(peer_name="") if write.node.lower() == node:
+                for check in (write.check, *(write.checks or ())):
+                    self._add(check)
+            case TxnNodeOp(verb="set" | "cas") if write.node.node.lower() != node:
+                self._add(write.node)
+            case RegisterRequest(peer_name="") | Node():  # another name for its ID deletes the node
+                self._is_removed |= node in self._tables.nodes_by_id.unsorted_keys(write.id.lower())
+            case TxnRequest():
+                for op in write.ops or ():
+                    if op.kv is None:
+                        self._add(op.node or op.service or op.check or op.session)
+
+    def may_end(self, session: Session) -> bool:
+        """
+        Return whether the commands may end a session of the node.
+
+        Chains of sessions can have any length, and are not followed. With a check of the type session, the end of any
+        session that such a check follows counts.
+        """
+        checks = self._versions({id.lower() for id in session_check_ids(session)})
+        if self._is_removed or session.id.lower() in self._destroyed_sessions or any(map(self._fails, checks)):
+            return True
+        if not any(check.type == SESSION_CHECK for check in checks):
+            return False
+        followed = {check.definition.session_name for check in self._written_checks if check.type == SESSION_CHECK}
+        return any(
+            other.name in followed or (self._node, other.name) in self._tables.checks_by_session_name
+            for other in self._ending_sessions()
+        )
+
+    def _versions(self, ids: set[str]) -> list[HealthCheck]:
+        """Return the stored and the written versions of some checks."""
+        stored = filter(None, (self._tables.checks.rows.get((self._node, id)) for id in ids))
+        return [*stored, *(check for check in self._written_checks if check.check_id.lower() in ids)]
+
+    def _fails(self, check: HealthCheck) -> bool:
+        return check.check_id.lower() in self._failed_checks or check.service_id.lower() in self._removed_services
+
+    def _ending_sessions(self) -> Iterator[Session]:
+        """Yield the node's sessions that are destroyed or lose a check."""
+        tables, node = self._tables, self._node
+        failed = self._failed_checks | {check.check_id.lower() for check in self._written_checks if self._fails(check)}
+        for service in self._removed_services:
+            failed.update(id for _, id in tables.checks_by_instance.unsorted_keys((node, service)))
+        of_checks = (id for check in failed for id in tables.sessions_by_check.unsorted_keys((node, check)))
+        for id in chain(self._destroyed_sessions, of_checks):
+            if (session := tables.sessions.rows.get(id)) is not None and session.node.lower() == node:
+                yield session
+        for session in self._created_sessions:
+            checks = {id.lower() for id in session_check_ids(session)}
+            if session.id.lower() in self._destroyed_sessions or not failed.isdisjoint(checks):
+                yield session
