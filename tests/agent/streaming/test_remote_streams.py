@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tests import slow
-from tests.agent.streaming.watching import ACL, ALL_NODES, ROOT, WEB, StreamsTestCase, nodes
+from tests.agent.streaming.watching import ACL, ALL_NODES, ROOT, WEB, StreamsTestCase, index_of, nodes
 from tests.transports.mesh_gateway.datacenters import SECRET, FederationTestCase
 from tests.transports.subscribing import assert_subscribes
 from txconsul.agent.streaming.health_streams import IDLE_SECONDS
@@ -173,6 +173,37 @@ class TxconsulTests(PermissionChecks, RemoteTestCase):
         self.put("snapshot", snapshot.body)
         self.cluster.advance(5)
         self.assertEqual(nodes(self.get("cached")), ["a", "b"])
+
+    def test_restoreBetweenRequests(self):
+        """A watch with an index that a restore has undone gets the state soon, from a new or an idle subscription."""
+        self.federate()
+        snapshot = self.near.ask("GET", f"/v1/snapshot?dc=dc1&token={ROOT}")
+        self.register("c")
+        lost = index_of(self.get(""))
+        self.put("snapshot", snapshot.body)
+        for _ in range(2):
+            self.assertEqual(nodes(self.cluster.result(self.request(f"index={lost}"), 1.5)), ["a", "b"])
+
+    def test_indexAhead(self):
+        """Without a restore, a watch with an index that the subscription never had waits, and gets only the event."""
+        self.federate()
+        self.put("kv/other", "1")
+        waiting = self.request(f"index={index_of(self.get('')) + 1}")
+        self.sent.clear()
+        self.cluster.advance(10)
+        self.assertNoResult(waiting)
+        self.assert_gets_change(waiting)
+        self.assertEqual(self.queries(), [])
+
+    def test_knownIndex(self):
+        """A watch with the subscription's index sends no query at all."""
+        self.federate()
+        waiting = self.request(f"index={index_of(self.get(''))}")
+        self.cluster.advance(1)
+        self.assert_gets_change(waiting)
+        self.assertEqual(
+            [call for call in self.sent if call[2] == "Health.ServiceNodes" and call[3].options.filter], []
+        )
 
 
 @slow

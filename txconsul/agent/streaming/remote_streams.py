@@ -18,7 +18,7 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.requests.streamed_requests import may_stream, subscription_key
 from txconsul.agent.streaming.health_streams import HealthStreams
 from txconsul.agent.streaming.remote_connections import RemoteConnections
-from txconsul.agent.streaming.subscription import Response
+from txconsul.agent.streaming.subscription import Response, without_instances
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.forwarding import SUBSCRIPTION_SOURCE
@@ -35,8 +35,6 @@ from txconsul.storage.disk_thread import Worker
 
 #: Seconds for which an event may arrive later than the response of a blocking query for the same change.
 EVENT_SECONDS = 1.0
-
-_NO_INSTANCE = 'Node.Node == ""'
 
 
 class RemoteStreams(HealthStreams):
@@ -62,6 +60,7 @@ class RemoteStreams(HealthStreams):
             configuration, forwarder, router, dialer, clock, rng=rng, metrics=metrics, importer=importer, budget=budget
         )
         self._shared.query = partial(forwarder.send, NextHop.DATACENTER, health_service_nodes.name)
+        self._shared.is_remote = True
         self._connections = RemoteConnections(routing, dialer, clock, metrics)
         routing.leader_checks.users.append(self)
 
@@ -95,7 +94,7 @@ class RemoteStreams(HealthStreams):
 
     def _query_metadata(self, request: ServiceSpecificRequest, context: Context) -> Deferred[Response]:
         """Send a request with a filter that selects nothing, and add the instances to its response."""
-        query = self._shared.query(replace(request, options=replace(request.options, filter=_NO_INSTANCE)), context)
+        query = self._shared.query(without_instances(request), context)
         subscription = self._subscriptions.get(subscription_key(request, request.datacenter, context.token))
         if subscription is not None:
             subscription.keep_during(query)

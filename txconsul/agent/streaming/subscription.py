@@ -77,6 +77,7 @@ class Shared:
     @ivar on_growth: called with a subscription and the change of its size in bytes.
     @ivar on_idle: called when the last request of a subscription has got its response, or was cancelled.
     @ivar on_closed: called when a subscription takes no more requests.
+    @ivar is_remote: the subscriptions are those of a server to other datacenters.
     """
 
     clock: IReactorTime
@@ -88,6 +89,12 @@ class Shared:
     on_growth: Callable[[Subscription, int], object]
     on_idle: Callable[[Subscription], object]
     on_closed: Callable[[Subscription], object]
+    is_remote: bool = False
+
+
+def without_instances(request: ServiceSpecificRequest) -> ServiceSpecificRequest:
+    """Return a request with a filter that selects nothing. Its response has only the index, headers and errors."""
+    return replace(request, options=replace(request.options, filter='Node.Node == ""'))
 
 
 class _Group:
@@ -112,10 +119,11 @@ class _Waiter:
 
     @ivar is_late: its time is up.
     @ivar query: the blocking query that it was sent as.
+    @ivar index_query: a query beside the subscription; see L{Subscription._check_index}.
     @ivar reader: its source, if that keeps the response; empty for all other requests.
     """
 
-    __slots__ = ("context", "group", "is_late", "query", "reader", "request", "response", "timer")
+    __slots__ = ("context", "group", "index_query", "is_late", "query", "reader", "request", "response", "timer")
 
     response: Deferred[Response]
     timer: IDelayedCall
@@ -127,6 +135,7 @@ class _Waiter:
         self.reader = context.source if context.source in WATCHING_SOURCES else ""
         self.is_late = False
         self.query: Deferred[Response] | None = None
+        self.index_query: Deferred[Response] | None = None
 
 
 class Subscription:
@@ -202,6 +211,8 @@ class Subscription:
                 self._start_work()
             else:
                 self._respond(waiter, False)
+        elif self._is_current and self._has_unknown_index(waiter):
+            self._check_index(waiter)
         return waiter.response
 
     def keep_during(self, query: Deferred[Response]) -> None:
@@ -235,6 +246,35 @@ class Subscription:
         is_unseen = waiter.reader not in waiter.group.seen_by
         return waiter.is_late or is_unseen or max(self._instances.index, self._highest_index) > min_index
 
+    def _has_unknown_index(self, waiter: _Waiter) -> bool:
+        """Return whether to ask another datacenter about an index that this subscription never had."""
+        is_ahead = waiter.request.options.min_query_index > self._peak_index
+        return is_ahead and self._shared.is_remote and not self._is_consul and waiter.index_query is None
+
+    def _check_index(self, waiter: _Waiter) -> None:
+        """
+        Send a waiting request also as a blocking query without instances.
+
+        Only a server knows whether a restore has undone its index, and then responds early. If the subscription is only
+        behind, the next change still comes as an event.
+        """
+
+        def on_result(result: Response | Failure) -> None:
+            waiter.index_query = None
+            if waiter not in waiter.group.waiters:
+                return
+            if isinstance(result, Failure):
+                self._fall_back(waiter)
+            elif result.index < options.min_query_index:
+                self._query(waiter, 0.0, options.allow_stale, None)
+
+        if waiter in waiter.group.waiters:
+            wait = max(int((waiter.timer.getTime() - self._shared.clock.seconds()) * SECOND), _NANOSECONDS_MIN)
+            options = replace(waiter.request.options, max_query_time=wait)
+            request = without_instances(replace(waiter.request, options=options))
+            waiter.index_query = maybeDeferred(self._shared.query, request, waiter.context)
+            waiter.index_query.addBoth(on_result)
+
     def _on_timeout(self, waiter: _Waiter) -> None:
         if waiter.is_late:
             self._fall_back(waiter)
@@ -257,6 +297,8 @@ class Subscription:
         if waiter in waiter.group.waiters:
             del waiter.group.waiters[waiter]
             cancel(waiter.timer)
+            if waiter.index_query is not None:
+                waiter.index_query.cancel()
             self._on_request_done()
 
     def _on_request_done(self) -> None:
@@ -492,6 +534,11 @@ class Subscription:
         self._failed.clear()
         for group in self._groups.values():
             self._due.extend([(waiter, was_current) for waiter in group.waiters if self._is_due(waiter)])
+        if self._shared.is_remote:
+            waiters = (waiter for group in self._groups.values() for waiter in group.waiters)
+            for waiter in [one for one in waiters if not self._is_due(one) and self._has_unknown_index(one)]:
+                self._check_index(waiter)
+                yield
 
     def _handle_request(self, waiter: _Waiter, is_fresh: bool) -> Steps[None]:
         selection = waiter.group.selection
