@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import sys
 from collections.abc import Iterator
 
 from tests.real.process import COMMAND, ProcessTestCase, environment
@@ -12,6 +13,11 @@ from tests.real.terminal import CTRL_C, CTRL_Z, InteractiveShell
 TXCONSUL = shlex.join(COMMAND)
 LOCK = f"{TXCONSUL} lock -child-exit-code -shell=false jobs/$$"
 WATCH = f"{TXCONSUL} watch -type=key -key=a -shell=false"
+_ENDLESS = (
+    "import runpy, txconsul.cli.posix_child as c; c.END_SECONDS = 1e6; runpy.run_module('txconsul', {}, '__main__')"
+)
+#: Its job has unlimited time to end, so that a busy machine changes nothing.
+ENDLESS_LOCK = LOCK.replace(TXCONSUL, shlex.join([sys.executable, "-c", _ENDLESS]))
 
 #: Parts of jobs. They wait without starting a process, because a shell can miss a signal while it starts one.
 ASK = 'stty -echo </dev/tty; echo Password: >&2; read word </dev/tty; stty echo </dev/tty; echo "got $word" >&2'
@@ -127,6 +133,33 @@ class TerminalTests(ProcessTestCase):
                 self.press(shell, CTRL_C)
                 shell.wait_for("ready>", times=2)
                 self.assertIn(f"trapped {status}", shell.output)
+
+    def test_cleanup(self) -> None:
+        """After Ctrl-C, a job gets one SIGINT and cleans up with the lock held, also if it has the terminal."""
+        for line, before in (("bash script", "true"), ("RUN | cat", "true"), ("bash script", "stty echo </dev/tty")):
+            job = f"{before}; trap 'trap - INT; echo cleaning >&2; read _ <go; exit 7' INT; {WORK}"
+            shell = self.shell(ENDLESS_LOCK, line, job, script="RUN; true")
+            self.press(shell, CTRL_C)
+            shell.wait_for("cleaning")
+            self.assertEqual(len(self.ask("GET", "/v1/session/list").json()), 1)
+            self.finish(shell)
+            self.comes(lambda: self.ask("GET", "/v1/session/list").json(), [])
+
+    def test_cleanupEnds(self) -> None:
+        """A job that goes on after Ctrl-C gets SIGTERM."""
+        job = f"trap '' INT; trap 'exit 7' TERM; {WORK}"
+        shell = self.shell(LOCK, "bash script", job, script="RUN; true")
+        self.press(shell, CTRL_C)
+        shell.wait_for(ENDED)
+
+    def test_lostDuringCleanup(self) -> None:
+        """The loss of the lock ends the time for the cleanup."""
+        job = f"trap 'exit 7' TERM; trap 'echo cleaning >&2; read _ <go' INT; {WORK}"
+        shell = self.shell(ENDLESS_LOCK, "bash script", job, script="RUN; true")
+        self.press(shell, CTRL_C)
+        shell.wait_for("cleaning")
+        self.ask("PUT", f"/v1/session/destroy/{self.ask('GET', '/v1/session/list').json()[0]['ID']}")
+        shell.wait_for(ENDED)
 
     def test_signalWithoutKey(self) -> None:
         """A SIGINT that was sent only to the job or the command does not reach the script."""

@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -74,21 +75,30 @@ class Child:
             if terminal.exists:
                 time.sleep(POLL_SECONDS)
             terminal.poll(posix_terminal.poll_stop_signal(self._process, os.WNOHANG if terminal.exists else 0))
-        number = terminal.key_signal or (-self.status if terminal.is_with_child else 0)
-        if number in posix_terminal.KEY_SIGNALS:
+        if number := self._key_signal():
             signal.raise_signal(number)  # after this one, the command's handler ignores further signals
             raise Interrupted(number)
         self._stop_guard()
         return self.status
 
-    def end(self, number: int) -> bool:
+    def end(self, number: int, lost: threading.Event | None = None) -> bool:
         """
-        End the process group: with signals, and after L{END_SECONDS} with SIGKILL.
+        End the process group: with SIGTERM, and after L{END_SECONDS} with SIGKILL.
 
-        @param number: the first signal.
+        @param number: the first signal. After Ctrl-C, SIGTERM waits for L{END_SECONDS} too, since it would cut the
+            program's cleanup short.
+        @param lost: is set when the program's lock is lost, which ends that wait.
         @return: whether all processes have ended.
         """
         self._terminal.stop_observing()
+        if number == signal.SIGINT and self._terminal.exists:
+            if not self._key_signal():  # a second one would interrupt the cleanup too
+                signal_group(self._process, number)
+            signal_group(self._process, signal.SIGCONT)
+            if self._is_gone(END_SECONDS, lost):
+                self._stop_guard()
+                return True
+            number = signal.SIGTERM
         for signal_number in dict.fromkeys((number, signal.SIGTERM, signal.SIGCONT)):
             signal_group(self._process, signal_number)
         gone = self._is_gone(END_SECONDS)
@@ -107,14 +117,20 @@ class Child:
         """Give the terminal back to the command's caller, and pass on a Ctrl-C that only the child has got."""
         self._terminal.close()
 
-    def _is_gone(self, seconds: float) -> bool:
-        """Wait at most C{seconds} for the child's process group to end, and return whether it has."""
+    def _key_signal(self) -> int:
+        """Return the signal that the child's group has got from a key of the terminal, or 0."""
+        number = self._terminal.key_signal or (-self.status if self._terminal.is_with_child else 0)
+        return number if number in posix_terminal.KEY_SIGNALS else 0
+
+    def _is_gone(self, seconds: float, until: threading.Event | None = None) -> bool:
+        """Wait for the child's process group to end, at most C{seconds} or until an event. Return whether it has."""
         deadline = time.monotonic() + seconds
         while True:
             self._terminal.poll(posix_terminal.poll_stop_signal(self._process))
             if not is_group_running(self._process):
+                posix_terminal.poll_stop_signal(self._process)  # for its status, if it has only just ended
                 return True
-            if time.monotonic() > deadline:
+            if time.monotonic() > deadline or (until is not None and until.is_set()):
                 return False
             time.sleep(POLL_SECONDS)
 

@@ -51,8 +51,9 @@ def run(call: Call) -> int:
 
       The program and its child processes get a signal to end if the lock is lost,
       for example because the agent has not responded for 15 seconds, and if this
-      command gets such a signal. After 5 seconds they are killed. The lock is
-      released after that. If the lock was lost, the exit status is 1.
+      command gets such a signal. After 5 seconds they are killed. Ctrl-C first
+      gives them 5 seconds to clean up, unless the lock is lost. The lock is
+      released after their end. If the lock was lost, the exit status is 1.
     """
     flags = call.flags
     if flags["n"] <= 0:
@@ -130,7 +131,7 @@ def _run_program(call: Call, lock: CommandLock, words: list[str], interruptions:
     except Interrupted as interruption:
         number = interruption.number
         step = "Lock lost, killing child" if lost.is_set() else "Shutdown triggered, killing child"
-        if not child.end(number):
+        if not child.end(number, lost):
             call.print_error("Error ending handler: what it started cannot be ended; the lock is held until it ends")
             child.wait_for_all()
     done.set()

@@ -10,6 +10,7 @@ import ntpath
 import shutil
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -80,7 +81,7 @@ class WindowsChild:
         self._close()
         return self.status
 
-    def end(self, number: int) -> bool:
+    def end(self, number: int, lost: threading.Event | None = None) -> bool:
         """End all processes: with Ctrl-Break, and by force after L{END_SECONDS} or if that cannot be sent."""
         if self._is_gone(0) or (api.send_ctrl_break(self._process.pid) and self._is_gone(END_SECONDS)):
             return True
