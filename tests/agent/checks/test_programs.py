@@ -121,13 +121,34 @@ class StoppedScriptTests(SynchronousTestCase):
     def test_nextRunWaits(self) -> None:
         """The last replacement runs after it. The wait does not count towards that one's timeout."""
         for name in ("second", "third"):
-            self.start(script_args=(name,), timeout=2 * SECOND)
+            self.start(script_args=(name,), timeout=15 * SECOND)
             self.advance(10)
         self.assertEqual(self.started, [self.old])
         self.old.ended.callback(2)
         self.advance(1)
         self.started[1].ended.callback(0)
         self.assertEqual(([one.arguments for one in self.started[1:]], self.results), ([("third",)], [("c", PASSING)]))
+
+    def test_shorterTimeout(self) -> None:
+        """A replacement waits only for its own timeout. Then the script is killed, so that two never run together."""
+        self.start(script_args=("new",), timeout=5 * SECOND)
+        self.advance(5)
+        self.assertEqual((self.old.killed, self.started), (False, [self.old]))
+        self.advance(3)
+        self.assertEqual((self.old.killed, self.started[-1].arguments), (True, ("new",)))
+
+    def test_longerTimeout(self) -> None:
+        """A replacement with a longer timeout waits only for that of the script."""
+        self.start(script_args=("new",), timeout=600 * SECOND)
+        self.advance(32)
+        self.assertEqual(len(self.started), 2)
+
+    def test_survivesShorterTimeout(self) -> None:
+        """The shorter wait also ends if the script cannot be killed."""
+        self.patch(self.old, "kill", lambda: None)
+        self.start(script_args=("new",), timeout=5 * SECOND)
+        self.advance(8)
+        self.assertEqual(len(self.started), 2)
 
     def test_cannotBeKilled(self) -> None:
         """The wait ends after its timeout, also if it runs as another user and survives."""

@@ -260,12 +260,27 @@ class RunningChecks:
         timeout = timeout_of(definition) + (0 if runs_as(definition) == "plugin" else TIMEOUT_GRACE_SECONDS)
         environment = self._environment._replace(start=partial(self._start_program, id, timeout))
         check, interval = make_check(definition, environment, self._sizes[id]), definition.interval / SECOND
-        must_wait = partial(self._must_wait, id) if runs_programs(definition, environment) else None
+        latest = self._clock.seconds() + timeout
+        must_wait = (
+            partial(self._must_wait, id, self._programs.get(id), latest)
+            if runs_programs(definition, environment)
+            else None
+        )
         return CheckRunner(check, interval, timeout, thresholds, self._clock, self._rng, notify, must_wait=must_wait)
 
-    def _must_wait(self, id: str) -> bool:
-        """Return whether an earlier script of a check still runs. One that survives its timeout does not count."""
-        return id in self._programs and self._clock.seconds() < self._programs[id][1]
+    def _must_wait(self, id: str, former: tuple[Program, float] | None, latest: float) -> bool:
+        """
+        Return whether an earlier script of a check still runs. One that survives its timeout does not count.
+
+        @param former: the script that ran when this definition came. It is killed after the time C{latest}.
+        """
+        running, now = self._programs.get(id), self._clock.seconds()
+        if running is None or now >= running[1]:
+            return False
+        if running is former and now >= latest:
+            self._programs[id] = running[0], now + TIMEOUT_GRACE_SECONDS
+            running[0].kill()
+        return True
 
     def _start_program(self, id: str, timeout: float, arguments: Sequence[str], output: OutputTail) -> Program:
         """Start the program of a check, and note whether that was possible."""
