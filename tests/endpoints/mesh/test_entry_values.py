@@ -9,16 +9,23 @@ from txconsul.testing import MemoryCluster
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "root"}}
 
 
-def with_number(number: int) -> list[tuple[str, dict[str, object]]]:
-    """Return kinds and fields that have this number where Consul has 32 bits."""
+def with_limits(number: int) -> list[tuple[str, dict[str, object]]]:
+    """Return kinds and fields that have this number in each limit and count with 32 bits."""
+    counts = dict.fromkeys(("MaxFailures", "Consecutive5xx", "ConsecutiveGatewayFailure"), number)
+    health = {"PassiveHealthCheck": counts}
+    limits = dict.fromkeys(("MaxConnections", "MaxPendingRequests", "MaxConcurrentRequests"), number) | health
     return [
-        ("service-defaults", {"UpstreamConfig": {"Defaults": {"PassiveHealthCheck": {"MaxFailures": number}}}}),
+        (
+            "service-defaults",
+            {"Protocol": "http", "UpstreamConfig": {"Defaults": health, "Overrides": [{"Name": "a", **health}]}},
+        ),
         (
             "service-resolver",
             {"LoadBalancer": {"Policy": "least_request", "LeastRequestConfig": {"ChoiceCount": number}}},
         ),
-        ("ingress-gateway", {"Defaults": {"MaxConnections": number}}),
-        ("http-route", {"Rules": [{"Filters": {"RetryFilter": {"RetryOnStatusCodes": [number]}}}]}),
+        ("service-router", {"Routes": [{"Destination": {"NumRetries": number}}]}),
+        ("ingress-gateway", {"Defaults": limits, "Listeners": [{"Port": 80, "Services": [{"Name": "a", **limits}]}]}),
+        ("http-route", {"Rules": [{"Filters": {"RetryFilter": {"NumRetries": number}}}]}),
     ]
 
 
@@ -43,13 +50,33 @@ class EntryValueTests(SynchronousTestCase):
         self.assertIn("Permission denied", self.write("inline-certificate", {"PrivateKey": "x"}, "anonymous"))
         self.assertIn("failed to parse", self.write("inline-certificate", {"PrivateKey": "x"}))
 
-    def test_narrowNumbers(self) -> None:
-        """A number is refused if it exceeds the bits of its field in Consul."""
-        for kind, fields in with_number(2**32):
-            self.assertIn("out of range", self.write(kind, fields))
+    def test_hugeLimits(self) -> None:
+        """A limit or count beyond its 32 bits is stored as their maximum."""
+        for number in (2**32, 2**62):
+            for kind, fields in with_limits(number):
+                self.assertEqual(self.write(kind, fields), "true")
+                stored = self.cluster["server1"].ask("GET", f"/v1/config/{kind}/web?token=root").text
+                self.assertEqual(stored.count(str(2**32 - 1)), str(fields).count(str(number)), kind)
+
+    def test_hugeLimitAtBootstrap(self) -> None:
+        """A bootstrap entry with a huge limit is written."""
+        entry = {"Kind": "ingress-gateway", "Name": "gate", "Defaults": {"MaxConnections": 9_999_999_999}}
+        cluster = MemoryCluster(configuration={"config_entries": {"bootstrap": [entry]}}).start()
+        self.addCleanup(cluster.stop)
+        cluster.advance(1)
+        stored = cluster["server1"].ask("GET", "/v1/config/ingress-gateway/gate").json()
+        self.assertEqual(stored["Defaults"]["MaxConnections"], 2**32 - 1)
+
+    def test_otherNumbers(self) -> None:
+        """Another number is refused if it exceeds the bits of its field in Consul."""
+        for number, result in ((2**32, "out of range"), (2**32 - 1, "true")):
+            rule = {"Filters": {"RetryFilter": {"RetryOnStatusCodes": [number]}}}
+            self.assertIn(result, self.write("http-route", {"Rules": [rule]}))
+
+    def test_wideNumbers(self) -> None:
+        """Ring sizes and hashes have 64 bits."""
         ring = {"Policy": "ring_hash", "RingHashConfig": {"MinimumRingSize": 2**32, "MaximumRingSize": 2**32}}
-        for kind, fields in (*with_number(2**32 - 1), ("service-resolver", {"LoadBalancer": ring, "Hash": 2**40})):
-            self.assertEqual(self.write(kind, fields), "true")
+        self.assertEqual(self.write("service-resolver", {"LoadBalancer": ring, "Hash": 2**40}), "true")
 
     def test_nullInList(self) -> None:
         """A list of objects must not contain null."""

@@ -19,6 +19,7 @@ from txconsul.records.config_entry.base import ConfigEntry, refuse_if
 from txconsul.records.config_entry.domain_names import is_domain_name
 from txconsul.records.config_entry.gateway_status import ResourceReference, Status
 from txconsul.records.config_entry.ingress_gateway import GatewayServiceTLSConfig, GatewayTLSSDSConfig
+from txconsul.records.config_entry.limits import lower_limits
 from txconsul.records.config_entry.service_defaults import UpstreamLimits
 
 _METHODS = frozenset({"", "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"})
@@ -176,7 +177,7 @@ class HTTPRouteConfigEntry(ConfigEntry, frozen=True):
         methods to upper case.
         """
         rules = self.rules and tuple([_normalize_rule(rule) for rule in self.rules])
-        return replace(self, kind=self.KIND, parents=_normalize_parents(self.parents), rules=rules)
+        return lower_limits(replace(self, kind=self.KIND, parents=_normalize_parents(self.parents), rules=rules))
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, UINT, Record, Uint
+from txconsul.records.config_entry.limits import lower_limits
 from txconsul.steps import Steps
 
 #: The protocols of services whose requests a proxy can route and filter.
@@ -64,7 +65,7 @@ class ConfigEntry(Record, frozen=True):
 
         @raise InvalidRequest: this is not possible.
         """
-        return replace(self, kind=self.KIND)
+        return lower_limits(replace(self, kind=self.KIND))
 
     def inherit_from(self: E, previous: E) -> E:
         """

@@ -17,6 +17,7 @@ from txconsul.records.base import OMIT_JSON, Record, Uint
 from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry
 from txconsul.records.config_entry.domain_names import is_domain_name
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
+from txconsul.records.config_entry.limits import lower_limits
 from txconsul.records.config_entry.service_defaults import PassiveHealthCheck
 from txconsul.records.config_entry.tls import check_tls
 
@@ -117,7 +118,7 @@ class IngressGatewayConfigEntry(ConfigEntry, frozen=True):
         listeners = self.listeners and tuple(
             [replace(listener, protocol=listener.protocol.lower() or "tcp") for listener in self.listeners]
         )
-        return replace(self, kind=self.KIND, listeners=listeners)
+        return lower_limits(replace(self, kind=self.KIND, listeners=listeners))
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid."""

@@ -15,6 +15,7 @@ from txconsul.language.go.quote import quote
 from txconsul.records.base import DURATION_TEXT, OMIT_JSON, Duration, Record, Uint
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers, check_methods, check_paths
+from txconsul.records.config_entry.limits import lower_limits
 
 _RETRIED = frozenset(
     (
@@ -107,9 +108,8 @@ class ServiceRouterConfigEntry(ConfigEntry, frozen=True):
 
     def normalize(self) -> ServiceRouterConfigEntry:
         """Return the entry as it is stored: HTTP methods in upper case."""
-        return replace(
-            self, kind=self.KIND, routes=self.routes and tuple([_uppercase_methods(route) for route in self.routes])
-        )
+        routes = self.routes and tuple([_uppercase_methods(route) for route in self.routes])
+        return lower_limits(replace(self, kind=self.KIND, routes=routes))
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid; only the first problem is reported."""

@@ -17,6 +17,7 @@ from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.base import DURATION_INPUT, NEWER, OMIT_JSON, UINT, Duration, Record, Uint
 from txconsul.records.catalog.services import EnvoyExtension, ExposeConfig, MeshGatewayConfig, TransparentProxyConfig
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
+from txconsul.records.config_entry.limits import lower_limits
 from txconsul.records.config_entry.proxy_defaults import check_mutual_tls_mode
 from txconsul.records.config_entry.rate_limits import RateLimits
 
@@ -24,8 +25,6 @@ _PROTOCOLS = ("", "http", "http2", "grpc", "tcp")
 _BALANCES = ("", "exact_balance")
 #: The longest DNS name, and the longest label.
 _NAME_BYTES_MAX, _LABEL_BYTES_MAX = 255, 63
-#: Envoy counts failures in 32 bits.
-_COUNT_MAX = 2**32 - 1
 #: Envoy's limit for the size of a request's headers.
 HEADERS_KB_MAX = 8192
 
@@ -65,9 +64,6 @@ class PassiveHealthCheck(Record, frozen=True):
         ):
             if share is not None and share > 100:
                 return f"passive health check {name} must be a percentage between 0 and 100"
-        for name in ("consecutive_5xx", "consecutive_gateway_failure"):
-            if (getattr(self, name) or 0) > _COUNT_MAX:
-                return f"passive health check {name} must not be greater than {_COUNT_MAX}"
         negative = self.base_ejection_time is not None and self.base_ejection_time < 0
         return "passive health check base_ejection_time cannot be negative" if negative else ""
 
@@ -182,7 +178,7 @@ class ServiceConfigEntry(ConfigEntry, frozen=True):
             )
             defaults = upstreams.defaults and upstreams.defaults.normalize()
             upstreams = replace(upstreams, overrides=named, defaults=defaults)
-        return replace(self, kind=self.KIND, protocol=self.protocol.lower(), upstream_config=upstreams)
+        return lower_limits(replace(self, kind=self.KIND, protocol=self.protocol.lower(), upstream_config=upstreams))
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid; the message has all problems."""
