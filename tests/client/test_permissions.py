@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.client.simulated import Program
 from txconsul.client import Refused, Transaction
 from txconsul.testing import MemoryCluster
@@ -125,6 +126,43 @@ class RightsTests(SynchronousTestCase):
         for denied in 'key "web/pool/workers"', 'key_prefix "web/pool/"', 'key_prefix "web/limits/"':
             self.permit(f'{folder} {denied} {{ policy = "deny" }}')
             self.assertRaises(Refused, self.cluster.result, kv.watch_config("web/", Nested).__anext__(), 1)
+
+    def nested_with_default_token(self, secret: str | None = None) -> Deferred[Nested]:
+        """Watch without a token. The agent's token may read only the key that this writes."""
+        self.permit('key "web/pool/workers" { policy = "read" }')
+        self.put("/v1/kv/web/pool/workers", "8")
+        self.put("/v1/agent/token/default", {"Token": self.token if secret is None else secret})
+        return self.program().client.kv.watch_config("web/", Nested).__anext__()
+
+    def test_absentKeyWithDefaultToken(self) -> None:
+        """An absent key gets its default without a permission for it, if the list says that nothing is hidden."""
+        self.assertEqual(self.cluster.result(self.nested_with_default_token()), Nested(Settings(8)))
+
+    def test_hiddenKeyWithDefaultToken(self) -> None:
+        """A key that the agent's default token may not read is refused."""
+        self.put("/v1/kv/web/pool/colour", "blue")
+        self.assertRaises(Refused, self.cluster.result, self.nested_with_default_token(), 1)
+
+    def test_hiddenKeyOfAnonymous(self) -> None:
+        """The anonymous token is not told of a hidden key, also as the default token. That key is refused."""
+        self.put("/v1/kv/web/pool/colour", "blue")
+        for secret in ("", "anonymous"):
+            error = self.assertRaises(Refused, self.cluster.result, self.nested_with_default_token(secret), 1)
+            self.assertIn("key:read", str(error))
+
+    @slow
+    def test_hiddenKeyWithLocalToken(self) -> None:
+        """A local default token is anonymous in another datacenter, so a key that is missing there is refused."""
+        tokens = {"initial_management": "root", "replication": "root"}
+        acl = {"enabled": True, "default_policy": "deny", "tokens": tokens}
+        configuration = {"acl": acl, "primary_datacenter": "dc1"}
+        self.cluster = MemoryCluster(datacenters=("dc1", "dc2"), configuration=configuration).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(10)
+        self.put("/v1/kv/web/workers?dc=dc2", "8")
+        self.put("/v1/agent/token/default", {"Token": self.put("/v1/acl/token", {"Local": True}).json()["SecretID"]})
+        watch = self.program().client.kv.watch_config("web/", Settings, datacenter="dc2")
+        self.assertIn("key:read", str(self.assertRaises(Refused, self.cluster.result, watch.__anext__(), 1)))
 
     def test_nestedSettingsAsJSON(self) -> None:
         """A field whose key has JSON needs no permission for the keys below it."""

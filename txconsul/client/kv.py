@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from base64 import b64decode
 from collections.abc import Mapping
@@ -9,7 +10,7 @@ from typing import Any, TypeVar, overload
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection, is_filtered
-from txconsul.client.errors import ClientError
+from txconsul.client.errors import ClientError, Refused
 from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import Entry, entries_of, entry_of
 from txconsul.client.keys.events import Events, present_position
@@ -32,6 +33,8 @@ from txconsul.net.http.response import Response
 from txconsul.watches.plan import Plan
 
 T = TypeVar("T")
+
+_ANONYMOUS_ACCESSOR = "00000000-0000-0000-0000-000000000002"
 
 
 class KV(Part[Mode]):
@@ -281,10 +284,27 @@ class _MissingKeys:
         missing = (self._keys or set()) - keys
         if is_filtered(response) or (self._keys is None and not self._connection.has_token):
             missing |= self._missing_fields(keys)
-        for key in sorted(missing):
-            # A transaction can write a key that is too long for a URL, or is refused in one.
-            await self._options.read(self._connection, key_path(key), {}, allowed=(400, 404, 414, 431))
+        try:
+            for key in sorted(missing):
+                # A transaction can write a key that is too long for a URL, or is refused in one.
+                await self._options.read(self._connection, key_path(key), {}, allowed=(400, 404, 414, 431))
+        except Refused as error:
+            is_first_unfiltered = self._keys is None and not is_filtered(response)
+            if not (error.status == 403 and is_first_unfiltered and await self._is_told_of_hidden_keys()):
+                raise
         self._keys = keys
+
+    async def _is_told_of_hidden_keys(self) -> bool:
+        """
+        Return whether the agent's default token reads the folder. The anonymous token is not told that a list lacks
+        keys, and replaces a local token in other datacenters.
+        """
+        response = await self._options.read(self._connection, "/v1/acl/token/self", {}, allowed=(403, 404))
+        if response.status != 200:
+            return False
+        token = json.loads(response.body)
+        may_be_remote = "dc" in self._options.params or bool(self._connection.datacenter)
+        return token["AccessorID"] != _ANONYMOUS_ACCESSOR and not (token.get("Local") and may_be_remote)
 
     def _missing_fields(self, keys: set[str]) -> set[str]:
         if not self._fields:
