@@ -13,7 +13,15 @@ ACL = {"enabled": True, "default_policy": "deny", "enable_token_replication": Tr
 class OtherDatacenterTests(BrowserTestCase):
     """The page is served in dc1. The datacenter dc2 has the same names of nodes, services and keys."""
 
-    more = {"acl": {**ACL, "tokens": {"initial_management": MANAGER}}, "primary_datacenter": "dc1"}
+    @property
+    def more(self) -> dict[str, Any]:  # type: ignore[override]
+        """The server has the web UI too."""
+        return {
+            "acl": {**ACL, "tokens": {"initial_management": MANAGER}},
+            "primary_datacenter": "dc1",
+            "addresses": {"http": f"unix://{self.socket_path} {self.bind_host}", "grpc_tls": self.bind_host},
+            "ui_config": {"enabled": True},
+        }
 
     def start_other(self) -> None:
         """Start the server of dc2."""
@@ -106,6 +114,7 @@ class OtherDatacenterTests(BrowserTestCase):
         self.api("PUT", "/v1/config", entry)
         path = "/v1/config/proxy-defaults/global"
         self.comes(lambda: self.ask("GET", f"{path}?dc=dc2", headers={"X-Consul-Token": MANAGER}).status, 200)
+        self.site = f"http://{self.bind_host}:8500"  # only the primary's server has the names in the written order
         self.open("dc2/config")
         self.log_in()
         self.click("Settings")
