@@ -97,7 +97,8 @@ class Dialer:
     def on_settings_changed(self) -> None:
         """Tell the owners of the connections without TLS to replace them, if new ones would have it."""
         for connection, (datacenter, replace) in [*self._plain.items()]:
-            if self._secure(datacenter) is not None and self._plain.pop(connection, None):
+            if self._secure(datacenter) is not None and connection in self._plain:
+                self._forget(connection)
                 replace()
 
     def _forget(self, connection: _Plain) -> None:
@@ -168,9 +169,9 @@ class Dialer:
         with names_of_members():
             connecting: Deferred[object] = network.connect(description, factory_for(lambda: first))
         connecting.addCallback(lambda _: on_progress(False))
-        if secured is None:
+        if isinstance(first, _Plain):
             connecting.addErrback(self._on_plain_failed, first)
-        else:
+        if secured is not None:
             ready = secured.ready
             connecting.addErrback(secured.on_connect_failed).addCallback(lambda _: ready)
             connecting.addCallback(lambda _: on_progress(True))

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from typing import Any
 
-from OpenSSL import crypto
+from OpenSSL import SSL, crypto
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import authority, certificate_pem, key_pem
+from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.net.tls.certificates import Identity, pair
 
 CA = authority("Agents' CA")
@@ -47,3 +49,36 @@ class Files(SynchronousTestCase):
 #: The error of the agents' clocks in seconds, a little less than an hour. OpenSSL uses the real time, at which
 #: certificates that are issued later in these tests must already be valid.
 BEHIND = 3400
+
+
+def shake(caller: InternalTLS, called: InternalTLS, datacenter: str = "dc1", *, insecure: bool = False) -> Any:
+    """
+    Do a handshake without a network.
+
+    @return: both connections; the first one has the reason if it does not trust the other.
+    """
+
+    class Verifying:
+        """Fails if the name is wrong."""
+
+        def failVerification(self, reason: Any) -> None:
+            """See L{twisted.protocols.tls.TLSMemoryBIOProtocol}."""
+
+    creator = caller.outgoing(datacenter)
+    assert creator is not None
+    client = creator.clientConnectionForTLS(Verifying())
+    options = called.insecure if insecure else called.incoming
+    assert options is not None
+    server = SSL.Connection(options.getContext(), None)
+    client.set_connect_state()
+    server.set_accept_state()
+    for _ in range(4):
+        for one, other in ((client, server), (server, client)):
+            with contextlib.suppress(SSL.WantReadError):
+                one.do_handshake()
+            with contextlib.suppress(SSL.WantReadError):
+                other.bio_write(one.bio_read(1 << 16))
+    for one in (client, server):  # TLS 1.3 refuses a client when that one is content already
+        with contextlib.suppress(SSL.WantReadError):
+            one.recv(1)
+    return client, server

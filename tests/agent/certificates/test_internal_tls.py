@@ -5,7 +5,6 @@ network.
 
 from __future__ import annotations
 
-import contextlib
 import json
 from typing import Any
 
@@ -13,7 +12,18 @@ from OpenSSL import SSL, crypto
 from twisted.logger import formatEvent, globalLogPublisher
 
 from tests import slow
-from tests.agent.certificates.issued import CA, CLIENT, FOREIGN_SERVER, MESH, PRETENDER, SERVER, VERIFIED, Files, shown
+from tests.agent.certificates.issued import (
+    CA,
+    CLIENT,
+    FOREIGN_SERVER,
+    MESH,
+    PRETENDER,
+    SERVER,
+    VERIFIED,
+    Files,
+    shake,
+    shown,
+)
 from tests.agent.configuring import ConfigurationTestCase
 from tests.net.tls.issued import STRANGER, certificate_pem
 from txconsul.agent.certificates.internal_tls import InternalTLS
@@ -21,39 +31,6 @@ from txconsul.configuration import AgentConfiguration
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.net.tls.errors import untrusted_reason
 from txconsul.testing import MemoryCluster
-
-
-def shake(caller: InternalTLS, called: InternalTLS, datacenter: str = "dc1", *, insecure: bool = False) -> Any:
-    """
-    Do a handshake without a network.
-
-    @return: both connections; the first one has the reason if it does not trust the other.
-    """
-
-    class Verifying:
-        """Fails if the name is wrong."""
-
-        def failVerification(self, reason: Any) -> None:
-            """See L{twisted.protocols.tls.TLSMemoryBIOProtocol}."""
-
-    creator = caller.outgoing(datacenter)
-    assert creator is not None
-    client = creator.clientConnectionForTLS(Verifying())
-    options = called.insecure if insecure else called.incoming
-    assert options is not None
-    server = SSL.Connection(options.getContext(), None)
-    client.set_connect_state()
-    server.set_accept_state()
-    for _ in range(4):
-        for one, other in ((client, server), (server, client)):
-            with contextlib.suppress(SSL.WantReadError):
-                one.do_handshake()
-            with contextlib.suppress(SSL.WantReadError):
-                other.bio_write(one.bio_read(1 << 16))
-    for one in (client, server):  # TLS 1.3 refuses a client when that one is content already
-        with contextlib.suppress(SSL.WantReadError):
-            one.recv(1)
-    return client, server
 
 
 class SettingsTests(ConfigurationTestCase, Files):

@@ -17,8 +17,7 @@ from OpenSSL import SSL
 from twisted.internet.task import Clock
 
 from simulation.agents_tls import openssl_time
-from tests.agent.certificates.issued import CA, CLIENT, MESH, PRETENDER, SERVER, VERIFIED, Files, shown
-from tests.agent.certificates.test_internal_tls import shake
+from tests.agent.certificates.issued import CA, CLIENT, MESH, PRETENDER, SERVER, VERIFIED, Files, shake, shown
 from tests.agent.configuring import ConfigurationTestCase
 from tests.net.tls.issued import authority, certificate_pem
 from txconsul.agent.certificates.internal_tls import InternalTLS

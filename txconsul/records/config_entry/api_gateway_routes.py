@@ -17,9 +17,9 @@ from txconsul.records.base import DURATION_INPUT, NEWER, UINT, Duration, Record,
 from txconsul.records.config_entry.api_gateway import APIGatewayExtAuthz
 from txconsul.records.config_entry.base import ConfigEntry, refuse_if
 from txconsul.records.config_entry.domain_names import is_domain_name
+from txconsul.records.config_entry.envoy.limits import lower_limits
 from txconsul.records.config_entry.gateway_status import ResourceReference, Status
 from txconsul.records.config_entry.ingress_gateway import GatewayServiceTLSConfig, GatewayTLSSDSConfig
-from txconsul.records.config_entry.limits import lower_limits
 from txconsul.records.config_entry.service_defaults import UpstreamLimits
 
 _METHODS = frozenset({"", "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"})

@@ -16,8 +16,8 @@ from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, Record, Uint
 from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry
 from txconsul.records.config_entry.domain_names import is_domain_name
+from txconsul.records.config_entry.envoy.limits import lower_limits
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
-from txconsul.records.config_entry.limits import lower_limits
 from txconsul.records.config_entry.service_defaults import PassiveHealthCheck
 from txconsul.records.config_entry.tls import check_tls
 

@@ -14,8 +14,8 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.base import DURATION_TEXT, OMIT_JSON, Duration, Record, Uint
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.envoy.limits import lower_limits
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers, check_methods, check_paths
-from txconsul.records.config_entry.limits import lower_limits
 
 _RETRIED = frozenset(
     (

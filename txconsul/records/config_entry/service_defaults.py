@@ -17,7 +17,7 @@ from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.base import DURATION_INPUT, NEWER, OMIT_JSON, UINT, Duration, Record, Uint
 from txconsul.records.catalog.services import EnvoyExtension, ExposeConfig, MeshGatewayConfig, TransparentProxyConfig
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
-from txconsul.records.config_entry.limits import lower_limits
+from txconsul.records.config_entry.envoy.limits import lower_limits
 from txconsul.records.config_entry.proxy_defaults import check_mutual_tls_mode
 from txconsul.records.config_entry.rate_limits import RateLimits
 

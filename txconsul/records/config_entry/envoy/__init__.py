@@ -1,1 +1,1 @@
-"""Envoy's extensions in config entries."""
+"""Envoy's extensions and limits in config entries."""
