@@ -101,7 +101,7 @@ class RPCEndpoint:
 def _encode_reply(response: Any, row: RPCMethod, request: Record, context: Relayed) -> Body:
     if type(response) is not RawReply:
         form = row.reply
-        if context.typed and type(form) is IndexedReply and form.is_typed:
+        if context.typed and isinstance(form, IndexedReply) and form.is_typed:
             if context.validator and form.has_chunks:
                 return encode_changes(form, response, context.validator)
             return form.encode_typed(response)

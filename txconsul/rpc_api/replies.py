@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, LazyConverter, decoder, encoder, from_wire
 from txconsul.codec.msgpack_pieces import StepReader
-from txconsul.door.long_reads import sort_rows
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.ui import ServiceRows, merge_services, node_rows, topologies
 from txconsul.records.base import Record
@@ -200,32 +199,24 @@ NODE_SERVICE_LIST = IndexedReply("NodeServices", _optional(NodeServiceList), _no
 
 
 class _NodeDump(IndexedReply):
-    """
-    All nodes as rows of the UI, the imported ones last.
-
-    Consul's servers send these in C{ImportedDump}. Ours send them first in C{Dump}: of two nodes with one name, agents
-    up to release 0.10.0 keep the last.
-    """
+    """All nodes as rows of the UI, the imported ones last. Only Consul's servers send these in C{ImportedDump}."""
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
-        response: ReadResponse = finish(self.decode_in_steps(body))
-        return response
+        return super().decode(body, request) if body[:1] == TYPED_MARK else finish(self.decode_in_steps(body))
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
         if body[:1] == TYPED_MARK:
-            response = yield from super().decode_in_steps(body)
-        else:
-            reader = StepReader(body)
-            fields, lists = yield from reader.fields(dict.fromkeys((b"Dump", b"ImportedDump"), self._decode_value))
-            reader.end()
-            response = self._read_response([row for rows in lists.values() for row in rows], fields)
-        return replace(response, value=(yield from sort_rows(response.value, lambda row: bool(row.record.peer_name))))
+            return (yield from super().decode_in_steps(body))
+        reader, names = StepReader(body), (b"Dump", b"ImportedDump")
+        fields, lists = yield from reader.fields(dict.fromkeys(names, self._decode_value))
+        reader.end()
+        return self._read_response([row for name in names for row in lists.get(name, ())], fields)
 
 
 NODE_DUMP = _NodeDump(
     "Dump",
     _list_of(NodeInfo),
-    lambda rows: sorted(_without_nil([row.record for row in rows]), key=lambda info: not info.peer_name),
+    lambda rows: _without_nil([row.record for row in rows]),
     lambda infos: node_rows(_without_nil(infos)),
     {"ImportedDump": None},
     by_items=True,

@@ -54,7 +54,7 @@ class _Result(Struct):
 def cached_reply(method: str) -> IndexedReply | None:
     """Return the form of a method's replies, if its results are cached."""
     form = CALLED[method].reply
-    return form if type(METHODS[method]) is Read and type(form) is IndexedReply and form.has_chunks else None
+    return form if type(METHODS[method]) is Read and isinstance(form, IndexedReply) and form.has_chunks else None
 
 
 def result_key(method: str, request: ReadRequest, token: str) -> _Key:
