@@ -10,13 +10,16 @@ from pathlib import Path
 from typing import Any
 
 from twisted.internet.defer import maybeDeferred
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.local.recorded_disk import Image, Moment, RecordedDisk, unpack
 from tests.agent.local_agent import LocalAgent
 from tests.storage.held_worker import HeldWorker
+from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.local.registrations import Registrations
+from txconsul.configuration import agent_flags
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import CheckType, ServiceConnect, ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING
@@ -226,6 +229,14 @@ class RecoveryTests(CrashTestCase):
         root, _ = self.crashed()
         self.started(root)
         self.assertEqual((root / LOG).read_bytes(), b"")
+
+    def test_validation(self) -> None:
+        """A validation changes no file, since the agent may be writing them, or run as another user."""
+        root, disk = self.crashed()
+        before = disk.moment().shown
+        check = 'check { id = "c" name = "c" ttl = "1s" }'
+        load_and_validate(agent_flags([f"-data-dir={root}", "-bind=127.0.0.1", f"-hcl={check}"]), Clock())
+        self.assertEqual(disk.moment().shown, before)
 
     def test_usedByOlderRelease(self) -> None:
         """A service that an older release has deregistered since the crash does not return."""

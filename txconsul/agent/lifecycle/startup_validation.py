@@ -144,7 +144,8 @@ def _check_dns(configuration: AgentConfiguration, *_: object) -> None:
 def _check_definitions(configuration: AgentConfiguration, network: INetwork, warn: Callable[[str], object]) -> None:
     if not configuration.services and not configuration.checks:
         return
-    registered = DefinitionFiles(configuration.data_dir or None).services() if configuration.checks else []
+    files = DefinitionFiles(configuration.data_dir or None, recovers=False)
+    registered = files.services() if configuration.checks else []
     environment = check_environment(configuration, network)._replace(tls=OutgoingTLS())
     limits = check_limits(configuration)
     configured_definitions(

@@ -103,6 +103,7 @@ class DefinitionFiles:
     @param directory: the data directory; None to store nothing.
     @param on_damage: is told whether a service or check is missing because its file is damaged, when that changes.
     @param on_unstored: is told whether a restart would undo a change, because it could not be stored.
+    @param recovers: whether the first read finishes the changes in the redo log. Only the agent itself may do that.
     """
 
     _log = Logger("txconsul.agent")
@@ -113,6 +114,8 @@ class DefinitionFiles:
         writer: FileWriter | None = None,
         on_damage: Callable[[bool], object] = lambda is_damaged: None,
         on_unstored: Callable[[bool], object] = lambda is_unstored: None,
+        *,
+        recovers: bool = True,
     ) -> None:
         self._on_damage = on_damage
         #: The paths of the services and checks that could not be read, and were not registered again.
@@ -122,7 +125,7 @@ class DefinitionFiles:
         if self._root is not None:
             self._writer.redo_log = RedoLog(f"{self._root}/registrations.redo", owners="services", parts="checks")
         #: The changes from before a crash that the disk has refused at the start; None before the first read.
-        self._unrecovered: Changes | None = None
+        self._unrecovered: Changes | None = None if recovers else {}
         self._changes: dict[FileName, Content | None] = {}
         self._folders = tuple(f"{self._root}/{kind}/" for kind in _KINDS)
         self._writer.failure_listeners.append(lambda: on_unstored(any(self._failed())))
