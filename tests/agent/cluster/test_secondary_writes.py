@@ -65,6 +65,15 @@ class NewSecondaryTests(FederationTestCase):
         self.cluster.until(lambda: ANONYMOUS_SECRET in stored, 10)
         self.assertEqual([token for token in tokens if token["SecretID"] not in stored], [])
 
+    def test_oldestFirst(self):
+        """An interrupted replication lacks no token that is older than one it has. A former primary would delete it."""
+        self.patch(replication, "BATCH", 1)
+        secrets = [self.token()["SecretID"] for _ in range(6)]
+        self.set_replication_token()
+        stored = self.cluster.leader("dc2").agent.server.store.tables.acl.tokens.rows
+        self.cluster.until(lambda: ANONYMOUS_SECRET in stored, 10)
+        self.assertEqual(sorted(secrets, key=lambda secret: stored[secret].create_index), secrets)
+
 
 @slow
 class WriteTests(FederationTestCase):

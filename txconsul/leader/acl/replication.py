@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 
-from txconsul.door.long_reads import in_steps
+from txconsul.door.long_reads import in_steps, sort_rows
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import objects
@@ -268,6 +268,8 @@ class _ReplicatedACLs(Generic[Item]):
         changes = [self._delete_command(map(self.key, items)) for items in _batches(gone)]
         #: The items whose present names no longer matter when the next command is applied.
         replaced = {self.key(item) for item in gone}
+        if self._kind.name == _TOKENS.name:  # RemainingTokens relies on this order, if a copy is interrupted
+            changed = await self._server.slices.run(sort_rows([*changed], attrgetter("create_time")))
         # the anonymous token and the management policy show that the first replication is complete
         for listed in _batches(sorted(changed, key=lambda item: self.key(item) in (ANONYMOUS, MANAGEMENT))):
             items = await self._read(listed)
@@ -422,8 +424,8 @@ class RemainingTokens(_ACLReplicator[acl.ACLToken]):
     While leading without token replication: change and delete the global tokens that are stored here as the primary
     does, since a promotion makes them valid again. No token is added.
 
-    Those that the primary never had may be the last copies, and stay as they are. Replication copies all tokens that
-    exist at a moment. So if the primary has had one of them, it has had all that are older.
+    Those that the primary never had may be the last copies, and stay as they are. Replication copies the oldest
+    tokens first. So if the primary has had one of them, it has had all that are older.
     """
 
     def __init__(self, server: ServerContext, source: ReplicationSource) -> None:
