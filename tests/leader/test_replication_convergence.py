@@ -20,6 +20,7 @@ from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.connect.discovery_chain import Chain
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.server_context import Term
 from txconsul.errors import InvalidRequest, PermissionDenied, UnknownMethod
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl import replication as acl_replication
@@ -554,6 +555,7 @@ class ACLChangeTests(Datacenters):
             self.start()
             self.advance(2 * WAIT_SECONDS)
             (waking, _), *_ = getattr(self, side).store.adopt(Store())
+            self.secondary.context.term = Term(self.secondary.context)  # as a server does after a restore
             list(waking)
             self.assertCopied(1, 2 * WAIT_SECONDS)
 

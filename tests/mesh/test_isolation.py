@@ -77,6 +77,8 @@ class HandshakeTests(MeshTestCase):
         self.cluster.peer_with(self.peer)
         exports = [{"Name": "feed", "Consumers": [{"Peer": "dc3"}]}]
         self.cluster.write(Kind="exported-services", Name="default", Services=exports)
+        sources = [{"Name": "guest", "Peer": "dc3", "Action": "allow"}]
+        self.cluster.write(Kind="service-intentions", Name="*", Sources=sources)
         feed = self.cluster.service("feed", envoy=False)
         local = {"LocalServiceAddress": self.feed.host, "LocalServicePort": self.feed.port}
         feed.definition["Connect"]["SidecarService"]["Proxy"] |= local

@@ -129,9 +129,10 @@ class QueryTests(SynchronousTestCase):
         """It gets the data of a service only with C{service:write}."""
         links = [SimpleNamespace(service=SimpleNamespace(name=name)) for name in "ab"]
         self.patch(terminating_gateway, "gateway_services", lambda queries, name: links)
-        queries = Mock(authorizer=permitted("service:write:a service:read:b"), cached=lambda _, name, link: name)
+        queries = Mock(authorizer=permitted("service:write:a service:read:b"))
+        queries.cached = lambda _, name, link: SimpleNamespace(name=name, jwt_providers={})
         snapshot = finish(terminating_gateway.collect(queries, GATEWAY))
-        self.assertEqual((snapshot.linked, snapshot.refused), (["a"], ["b"]))
+        self.assertEqual(([one.name for one in snapshot.linked], snapshot.refused), (["a"], ["b"]))
 
     def test_meshGateway(self):
         """It gets its certificate only with C{mesh:write}."""
