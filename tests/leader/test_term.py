@@ -88,15 +88,15 @@ class RenewalTests(SynchronousTestCase):
         served.leader.timers.startService()
         served.call("Catalog.Register", NODE)
         request = SessionRequest(op="create", session=Session(node="n", ttl="10s"))
-        self.id = self.successResultOf(served.call("Session.Apply", request))
+        self.session = self.successResultOf(served.call("Session.Apply", request))
 
     def renew(self, **options):
         return self.served.call(
-            "Session.Renew", SessionSpecificRequest(session_id=self.id, options=QueryOptions(**options))
+            "Session.Renew", SessionSpecificRequest(session_id=self.session, options=QueryOptions(**options))
         )
 
     def lives(self):
-        return self.served.store.sessions.get(self.id)[1] is not None
+        return self.served.store.sessions.get(self.session)[1] is not None
 
     def test_withoutLease(self):
         """A leader without a lease first verifies its leadership, even if the client allows stale responses."""

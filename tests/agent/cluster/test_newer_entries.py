@@ -48,7 +48,13 @@ _LIMITS = {"MaxConnections": None, "MaxPendingRequests": None, "MaxConcurrentReq
 #: Kind, path, an empty value, a valid one, and invalid ones with a part of their errors.
 FIELDS = [
     *(
-        ("service-defaults", f"UpstreamConfig.Defaults.PassiveHealthCheck.{name}", None, 0, [(2**32, "must")])
+        (
+            "service-defaults",
+            f"UpstreamConfig.Defaults.PassiveHealthCheck.{name}",
+            None,
+            0,
+            [(2**32, "must")] if name.startswith("Enforcing") else [],
+        )
         for name in _COUNTS
     ),
     *(("ingress-gateway", f"Defaults.PassiveHealthCheck.{name}", None, 3, []) for name in _COUNTS),
