@@ -92,6 +92,10 @@ class Committing:
         """Return the configured result."""
         return self.waiting
 
+    def has_lease(self) -> bool:
+        """Return the configured result."""
+        return self.leased
+
     def lease_valid(self) -> bool:
         """Return the configured result."""
         return self.leased

@@ -159,6 +159,10 @@ class ConsensusStatus:
         known = self._releases()
         return [server.address for server in self.configuration.servers if known.get(server.id, (0, 0, 0)) < release]
 
+    def has_lease(self) -> bool:
+        """Whether this server leads and no other can have been elected, even if entries wait to be applied."""
+        return self.is_leader and self.core.lease_valid(self._seconds())
+
     def lease_valid(self) -> bool:
         """
         Whether this server's state is the newest, judging only by its clock: it leads, no other server can have been

@@ -208,7 +208,7 @@ class Door:
                     return self._writes.write(endpoint, request, context, retry)
                 if rule is _READ:
                     return self._read(endpoint, request, context, retry)
-                if endpoint.needs_lease and not self._server.consensus.lease_valid():
+                if endpoint.needs_lease and not self._server.consensus.has_lease():
                     return self._read(endpoint, replace(request, options=QueryOptions()), context, retry)
                 return self._run_timed(endpoint, request, self.context.authorize(context, endpoint.checks_token))
             except _NOT_YET:

@@ -107,6 +107,9 @@ class RaftAccess(Protocol):
     def verify(self) -> Deferred[None] | None:
         """Make sure that this server is still the leader; None if that is certain now."""
 
+    def has_lease(self) -> bool:
+        """Whether this server leads and no other can have been elected, even if entries wait to be applied."""
+
     def lease_valid(self) -> bool:
         """Whether no other leader can exist at this moment."""
 
