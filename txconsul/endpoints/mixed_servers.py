@@ -15,6 +15,7 @@ from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.txn import TxnRequest, TxnServiceOp
+from txconsul.state.catalog.comparisons import same_apart_from_ports
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -65,8 +66,6 @@ class NamedPorts:
 
         @raise Unavailable: its present ports depend on the outcome of a pending transaction.
         """
-        from txconsul.state.catalog.registrations import same_apart_from_ports  # client agents do not load it
-
         leader, key = self._leader, (node.lower(), service.id.lower())
         stored = self._store.tables.services.rows.get(key)
         leader.has_seen_named_ports |= bool(service.ports or (stored is not None and stored.ports))

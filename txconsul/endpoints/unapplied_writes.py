@@ -14,7 +14,7 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.health import CRITICAL, HealthCheck
 from txconsul.records.kv.keys import DirEntry, KVSRequest
-from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.kv.sessions import Session, SessionRequest, session_check_ids
 from txconsul.records.txn import TxnCheckOp, TxnNodeOp, TxnRequest, TxnServiceOp, TxnSessionOp
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.schema.names import SESSION_CHECK
@@ -157,8 +157,6 @@ class _NodeChanges:
         Chains of sessions can have any length, and are not followed. With a check of the type session, the end of any
         session that such a check follows counts.
         """
-        from txconsul.state.schema.tables import session_check_ids  # client agents do not load the tables
-
         checks = self._versions({id.lower() for id in session_check_ids(session)})
         if self._is_removed or session.id.lower() in self._destroyed_sessions or any(map(self._fails, checks)):
             return True
@@ -180,8 +178,6 @@ class _NodeChanges:
 
     def _ending_sessions(self) -> Iterator[Session]:
         """Yield the node's sessions that are destroyed or lose a check."""
-        from txconsul.state.schema.tables import session_check_ids  # client agents do not load the tables
-
         tables, node = self._tables, self._node
         failed = self._failed_checks | {check.check_id.lower() for check in self._written_checks if self._fails(check)}
         for service in self._removed_services:

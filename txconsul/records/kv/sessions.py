@@ -46,6 +46,14 @@ class Session(Record, frozen=True):
     ttl: str = ""
 
 
+def session_check_ids(session: Session) -> list[str]:
+    """Return the IDs of all checks of a session, from the old and the new field, without duplicates."""
+    ids = dict.fromkeys(session.checks or ())
+    ids |= dict.fromkeys(session.node_checks or ())
+    ids |= dict.fromkeys([check.id for check in session.service_checks or ()])
+    return list(ids)
+
+
 class SessionRequest(WriteRequest, frozen=True):
     """
     Create or destroy a session.

@@ -24,8 +24,9 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.metadata_validation import check_service_metadata
 from txconsul.records.catalog.nodes import Node, RegisterRequest, node_of, node_values
-from txconsul.records.catalog.services import NodeService, ServiceAddress, Weights, with_default_port
+from txconsul.records.catalog.services import NodeService, ServiceAddress, with_default_port
 from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
+from txconsul.state.catalog.comparisons import same_check, same_node, same_service, valid_weights
 from txconsul.state.catalog.virtual_ips import TAG, VirtualIPs
 from txconsul.state.kv.sessions import SessionStore
 from txconsul.state.schema.gateway_kinds import TERMINATING
@@ -41,25 +42,8 @@ SERVICE_EXTINCTION = PEER + "service_last_extinction"
 MESH_EXTINCTION = PEER + "mesh_last_extinction"
 NODE_EXTINCTION = PEER + "node_last_extinction"
 
-#: The largest weight for DNS answers: Consul's documented limit, 16 bits.
-_WEIGHT_MAX = 65535
-#: The weights of a service without weights, or with invalid ones.
-_EVEN = Weights(passing=1, warning=1)
-
 _MISSING_NODE = "Missing node registration"
 _MISSING_SERVICE = "Missing service registration"
-
-#: Fields that comparisons ignore: the indexes, and those that Consul ignores.
-_UNCOMPARED_OF_NODE = {"create_index": 0, "modify_index": 0, "locality": None}
-_UNCOMPARED_OF_SERVICE = {"create_index": 0, "modify_index": 0, "locality": None, "socket_path": ""}
-_UNCOMPARED_OF_CHECK = {
-    "create_index": 0,
-    "modify_index": 0,
-    "type": "",
-    "interval": "",
-    "timeout": "",
-    "exposed_port": 0,
-}
 
 
 def service_index(name: str) -> str:
@@ -170,7 +154,7 @@ class CatalogWriter:
         node = replace(node, partition="")
         if present is not None:
             node = replace(node, create_index=present.create_index, modify_index=present.modify_index)
-            if _same_node(node, present) and (not updates_locality or node.locality == present.locality):
+            if same_node(node, present) and (not updates_locality or node.locality == present.locality):
                 return
             node = replace(node, modify_index=index)
         else:
@@ -236,9 +220,9 @@ class CatalogWriter:
         if key[0] not in tables.nodes.rows:
             raise InvalidRequest(_MISSING_NODE)
         present = tables.services.rows.get(key)
-        service = replace(service, weights=_valid_weights(service.weights), locally_registered_as_sidecar=False)
+        service = replace(service, weights=valid_weights(service.weights), locally_registered_as_sidecar=False)
         moves = updates_locality and present is not None and service.locality != present.locality
-        if present is not None and _same_service(service, present) and not moves:
+        if present is not None and same_service(service, present) and not moves:
             return
         created = index if present is None else present.create_index
         service = replace(service, create_index=created, modify_index=index)
@@ -413,7 +397,7 @@ class CatalogWriter:
             changed["service_name"] = service.service
             changed["service_tags"] = service.tags
         check = replace(check, **changed)
-        modified = present is None or not _same_check(check, present)
+        modified = present is None or not same_check(check, present)
         if modified:
             self._raise_services_of(index, check.node, check.service_id)
             if present is not None and present.service_id.lower() != check.service_id.lower():
@@ -452,40 +436,6 @@ class CatalogWriter:
 def _affected_indexes(tables: Tables, service: NodeService) -> tuple[str, ...]:
     """The index table entries of responses that include an instance, its node and its checks."""
     return (service_index(service.service), *kind_indexes(service.kind), *map(mesh_index, tables.mesh_names(service)))
-
-
-# ---- comparisons ----
-
-
-def _same_node(node: Node, other: Node) -> bool:
-    if node.node.lower() != other.node.lower():
-        return False
-    return replace(node, node="", **_UNCOMPARED_OF_NODE) == replace(other, node="", **_UNCOMPARED_OF_NODE)
-
-
-def _same_service(service: NodeService, other: NodeService) -> bool:
-    return replace(service, **_UNCOMPARED_OF_SERVICE) == replace(other, **_UNCOMPARED_OF_SERVICE)
-
-
-def same_apart_from_ports(service: NodeService, other: NodeService) -> bool:
-    """Return whether writing one version of an instance over another would change at most its named ports."""
-    first, second = (
-        replace(one, ports=(), weights=_valid_weights(one.weights), locally_registered_as_sidecar=False)
-        for one in (service, other)
-    )
-    return _same_service(first, second)
-
-
-def _same_check(check: HealthCheck, other: HealthCheck) -> bool:
-    if check.node.lower() != other.node.lower():
-        return False
-    return replace(check, node="", **_UNCOMPARED_OF_CHECK) == replace(other, node="", **_UNCOMPARED_OF_CHECK)
-
-
-def _valid_weights(weights: Weights | None) -> Weights:
-    if weights is None or not 1 <= weights.passing <= _WEIGHT_MAX or not 0 <= weights.warning <= _WEIGHT_MAX:
-        return _EVEN
-    return weights
 
 
 def _require_one_peer(request: RegisterRequest, service: NodeService | None, checks: tuple[HealthCheck, ...]) -> None:

@@ -16,11 +16,11 @@ import msgspec
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.health import CRITICAL, PASSING, HealthCheck
-from txconsul.records.kv.sessions import LOCK_DELAY_MAX, Session
+from txconsul.records.kv.sessions import LOCK_DELAY_MAX, Session, session_check_ids
 from txconsul.state.kv.keys import KVStore
 from txconsul.state.prepared_queries import PreparedQueries
 from txconsul.state.schema.names import SESSION_CHECK
-from txconsul.state.schema.tables import NAMELESS_CHECK, Pair, Tables, session_check_ids
+from txconsul.state.schema.tables import NAMELESS_CHECK, Pair, Tables
 
 #: The behaviors for a session's keys.
 RELEASE = "release"

@@ -21,7 +21,7 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry
-from txconsul.records.kv.sessions import Session
+from txconsul.records.kv.sessions import Session, session_check_ids
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARoot
 from txconsul.records.mesh.federation import FederationState
 from txconsul.records.mesh.virtual_ip import FreeVirtualIP, ServiceVirtualIP
@@ -491,14 +491,6 @@ class Tables:
         """
         keys = self.services_by_mesh_name.keys(name)
         return keys + self.gateways.instances(TERMINATING, name) if self.gateways_by_service else keys
-
-
-def session_check_ids(session: Session) -> list[str]:
-    """The ids of all checks of a session, from the old and the new field, without duplicates."""
-    ids = dict.fromkeys(session.checks or ())
-    ids |= dict.fromkeys(session.node_checks or ())
-    ids |= dict.fromkeys([check.id for check in session.service_checks or ()])
-    return list(ids)
 
 
 def _lock_holder(key: bytes, entry: DirEntry) -> tuple[str, ...]:
