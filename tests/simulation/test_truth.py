@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import SEED_BASE, long_search, planted_error, slow
 from tests.simulation.random_writes import RULE_SETS
 from tests.simulation.truth import TruthWorld
-from txconsul.agent.requests import agent_cache
+from txconsul.agent.requests import cache_options
 from txconsul.agent.tokens.default_token import DefaultToken
 from txconsul.caching import entry as cache_entry
 from txconsul.dns.catalog_lookups import Lookups
@@ -159,7 +159,7 @@ class MistakeTests(SynchronousTestCase):
     @planted_error
     def test_anyAge(self):
         """A cached prepared query is never executed again."""
-        self.patch(agent_cache, "DEFAULT_MAX_AGE_SECONDS", 1e9)
+        self.patch(cache_options, "DEFAULT_MAX_AGE_SECONDS", 1e9)
         found = self.findings("^query/imported", TruthWorld.import_from_peer)
         self.assertIn("settled: GET /v1/query/imported/execute?cached", found)
 

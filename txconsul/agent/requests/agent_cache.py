@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sized
 from functools import partial
 from itertools import count
-from math import inf
 from random import Random
 from typing import Any
 from weakref import ref
@@ -22,8 +21,10 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.agent.requests.cache_options import cache_options, has_default_age
 from txconsul.agent.requests.expected_watches import ExpectedWatches
 from txconsul.agent.requests.proxy_data import ProxyData
+from txconsul.agent.requests.sorted_queries import read_for_client
 from txconsul.agent.requests.stored_entries import EntryStorage, Loaded, as_response, is_refusal
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
@@ -35,7 +36,6 @@ from txconsul.caching.entry import (
     CachedResponse,
     CachedType,
     CacheEntry,
-    CacheOptions,
     FetchLimits,
     WaitingRequest,
     limit_wait,
@@ -47,11 +47,8 @@ from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.read_responses import CacheStatus, ReadResponse, View
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.driver import Driver, TimeSlicer
-from txconsul.endpoints.catalog.query_execution import Execution
 from txconsul.endpoints.mesh import ca, intentions
 from txconsul.errors import (
-    NotFound,
-    PermissionDenied,
     StoredDataDropped,
     TxconsulError,
     Unavailable,
@@ -73,11 +70,8 @@ SHORT_FETCH_SECONDS = 5
 ENTRY_BYTES = 10_000
 #: If the caches exceed their budget by more, no entry stays for the next request of a watch.
 WATCHED_BYTES_MAX = 256 << 20
-#: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
-#: age; and how long the request then waits before it gets the old response.
-DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5
-#: Seconds that a client waits for a result in its own order, and for which that is kept after its last use.
-SORTING_SECONDS, SORTED_RETENTION_SECONDS = 1.0, 600.0
+#: Seconds that a request without an age waits for a new response, before it gets the outdated one.
+REVALIDATION_SECONDS = 0.5
 
 
 class NoCachedResponse(Unavailable):
@@ -189,34 +183,7 @@ class AgentCache:
             return self._door.call(method, request, context)
         if type(request) is not PreparedQueryExecuteRequest or not request.source.ip:
             return self._read(method, kind, request, context)
-        for_all = msgspec.structs.replace(request, source=msgspec.structs.replace(request.source, ip=""))
-        shared = self._read(method, kind, for_all, context)
-        if type(shared) is Deferred:
-            return shared.addCallback(self._sort_for_client, method, request, context)
-        return self._sort_for_client(shared, method, request, context)
-
-    def _sort_for_client(
-        self, shared: Execution, method: str, request: PreparedQueryExecuteRequest, context: Context
-    ) -> Any:
-        """
-        Return the result of a prepared query in the order for one client, or a Deferred of it.
-
-        @param shared: the result without a client's address. It serves all clients if the order does not depend on
-            them, and those without a recent result of their own while no server responds.
-        """
-        if not shared.value.near_client or self._closed:
-            return shared
-        kind = msgspec.structs.replace(self._kinds[method], retention_seconds=SORTED_RETENTION_SECONDS)
-        max_age = _cache_options(kind, request.options, True).max_age or 0.0
-        is_outdated = _age(shared) > (max_age or DEFAULT_MAX_AGE_SECONDS)  # so the servers were awaited in vain
-        own = self._read(method, kind, request, context, 0.0 if is_outdated else SORTING_SECONDS)
-
-        def choose(result: Execution | Failure) -> Execution | Failure:
-            if not isinstance(result, Failure):
-                return result if _age(result) <= _age(shared) + max_age else shared
-            return shared if result.check(TxconsulError) and not result.check(PermissionDenied, NotFound) else result
-
-        return own.addBoth(choose) if type(own) is Deferred else choose(own)
+        return read_for_client(partial(self._read, method), kind, request, context, lambda: self._closed)
 
     def _read(
         self, method: str, kind: CachedType, request: Any, context: Context, fallback_after: float | None = None
@@ -239,7 +206,7 @@ class AgentCache:
             key,
             kind,
             (method, request, Context(token=context.token, source=CACHE_SOURCE)),
-            _cache_options(kind, options, waits_for_rate=not is_for_dns),
+            cache_options(kind, options, waits_for_rate=not is_for_dns),
             self._clock.seconds(),
             ENTRY_BYTES + 4 * (len(key[1]) + len(context.token)),
             is_for_proxy,
@@ -420,7 +387,7 @@ class AgentCache:
         seconds = limit_wait(seconds, options.min_query_index, waiter.entry.index, waiter.entry.peak_index)
         if fallback_after is not None:
             seconds = 0.0 if waiter.entry.failures else fallback_after
-        elif waiter.entry.index and _has_default_age(waiter.entry.kind, options):
+        elif waiter.entry.index and has_default_age(waiter.entry.kind, options):
             seconds = REVALIDATION_SECONDS
         done: Deferred[ReadResponse[object]] = Deferred(lambda _: self._on_cancel(waiter))
         waiter.client = (done, self._clock.callLater(seconds, self._on_timeout, waiter))
@@ -571,26 +538,6 @@ class _Watcher:
             self._core.unwatch(key, self)
         if self.stop_uncached is not None:
             self.stop_uncached()
-
-
-def _age(response: Execution) -> float:
-    return 0.0 if response.cached is None else response.cached.age
-
-
-def _has_default_age(kind: CachedType, options: QueryOptions) -> bool:
-    return not (kind.refreshes or options.max_age > 0 or options.must_revalidate)
-
-
-def _cache_options(kind: CachedType, options: QueryOptions, waits_for_rate: bool) -> CacheOptions:
-    if _has_default_age(kind, options):
-        return CacheOptions(options.min_query_index, DEFAULT_MAX_AGE_SECONDS, False, inf, waits_for_rate)
-    return CacheOptions(
-        options.min_query_index,
-        options.max_age / SECOND if options.max_age > 0 else None,
-        options.must_revalidate,
-        options.stale_if_error / SECOND,
-        waits_for_rate,
-    )
 
 
 def _is_amended(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
