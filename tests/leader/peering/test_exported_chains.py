@@ -130,6 +130,17 @@ class ExportedChainTests(SynchronousTestCase):
         self.here.register("n2", service=NodeService(id="db", service="db"))
         self.assertEqual([exported_to(self.here.store, peer) for peer in ("east", "west")], [["db"], ["DB"]])
 
+    def test_renamed(self) -> None:
+        """After a rename, a peer gets the spelling that transparent proxies use."""
+        switch = SystemMetadataEntry(key="virtual-ips", value="true")
+        self.here.apply(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=switch))
+        self.sidecar("db")
+        self.here.register("n1", service=NodeService(id="DB", service="DB"))
+        self.sidecar("DB")
+        self.here.register("n2", service=NodeService(id="Db", service="Db"))
+        self.export(east="*")
+        self.assertEqual(exported_to(self.here.store, "east"), ["DB"])
+
     def test_peersReaching(self) -> None:
         """A peer reaches the targets of what is exported to it, but not the services on the way, or behind them."""
         self.entry(ProxyConfigEntry, Name="global", Config={"protocol": "http"})

@@ -89,7 +89,7 @@ def _allowed(
     denied = {name.lower() for name, allowed in decisions.items() if not allowed}
     denied |= {request.service_name.lower(), SERVERS_SERVICE, ANY}
     # Spellings of one name share a virtual address. Only its owner is listed, so that no other gets its connections.
-    owners = {name: store.virtual_ips.present_owner(name) for name in names.repeated()} if allows_others else {}
+    owners = {name: store.virtual_ips.owner(name) for name in names.repeated()} if allows_others else {}
     if owners:
         index = max(index, store.tables.index("services"))
     allowed: list[ServiceName] = []

@@ -26,7 +26,7 @@ from txconsul.records.mesh.target_instances import health_and_weight, without_un
 from txconsul.records.peer_stream import ExportedInstances, ExportedServiceList, PeeringServerAddresses
 from txconsul.records.peering import PeeringTrustBundle
 from txconsul.state.db.watches import Key, instances_of_kind, mesh, service, table
-from txconsul.state.mesh.exported_chains import CHAIN_ENTRIES, exported_chain, exported_to, is_in_mesh, local_targets
+from txconsul.state.mesh.exported_chains import exported_chain, exported_to, is_in_mesh, local_targets
 from txconsul.state.mesh.exported_services import EXPORTED
 from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.state.schema.names import ROOTS
@@ -81,7 +81,7 @@ def keys(store: Store, resource: ExportedResource, datacenter: str) -> tuple[Key
     if resource.kind == SERVICE:
         return (service(resource.id),)
     if resource.kind == SERVICES:
-        return *EXPORTED, *CHAIN_ENTRIES, table("service-virtual-ips")
+        return *EXPORTED, table("config-entries"), table("service-virtual-ips")
     return (table(ROOTS), table("connect-ca-config")) if resource.kind == BUNDLE else ADVERTISED_KEYS
 
 

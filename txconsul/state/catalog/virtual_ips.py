@@ -94,21 +94,18 @@ class VirtualIPs:
 
     def owner(self, name: str) -> str | None:
         """
-        Return the spelling of a name that has got its virtual address; None if there is no address.
+        Return the spelling of a name to which its virtual address leads; None if there is no address.
 
-        As in Consul, C{db} and C{DB} share one address, although ACLs and certificates tell them apart.
+        As in Consul, C{db} and C{DB} share one address, although ACLs and certificates tell them apart. It belongs to
+        the spelling that has got it. The address is not released while any spelling is in use, so if nothing has that
+        one any more, as after a rename, a spelling in the mesh takes its place.
         """
-        row = self._tables.virtual_ips.rows.get(("", name.lower()))
-        return None if row is None else row.service.service_name.name
-
-    def present_owner(self, name: str) -> str | None:
-        """
-        Return the L{owner} of a name in lower case; or, if nothing has that spelling any more, one in the mesh.
-
-        The address is not released while any spelling is in use, so a renamed service never becomes its owner.
-        """
-        tables, owner = self._tables, self.owner(name)
-        if owner is None or (TERMINATING, name) in tables.gateways_by_service:
+        tables, name = self._tables, name.lower()
+        row = tables.virtual_ips.rows.get(("", name))
+        if row is None:
+            return None
+        owner = row.service.service_name.name
+        if (TERMINATING, name) in tables.gateways_by_service:
             return owner
         rows = tables.services.rows
         entries = [tables.config_entries.rows.get((kind, name)) for kind in ADDRESSED_KINDS]

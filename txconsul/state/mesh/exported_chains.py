@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _ALL = "*"
 
 #: The watch keys of the entries that say which chains are exported, and where they lead.
-CHAIN_ENTRIES: tuple[Key, ...] = tuple(map(config_entries, (ExportedServicesConfigEntry.KIND, *CHAIN_KINDS)))
+_CHAIN_ENTRIES: tuple[Key, ...] = tuple(map(config_entries, (ExportedServicesConfigEntry.KIND, *CHAIN_KINDS)))
 
 
 def _exports(store: Store) -> tuple[ExportedService, ...]:
@@ -93,7 +93,7 @@ def peers_reaching(store: Store, service: str) -> set[str]:
 def reaching_keys(store: Store, service: str) -> list[Key]:
     """The watch keys of L{peers_reaching}. Whether a chain is valid also depends on the protocols of its services."""
     chains = [entries_of_chain(source, store.config_entries.get) for source in _services_routing_to(store, service)]
-    return [*CHAIN_ENTRIES, *[config_entry(kind, name) for entries in chains for kind, name in entries]]
+    return [*_CHAIN_ENTRIES, *[config_entry(kind, name) for entries in chains for kind, name in entries]]
 
 
 def _services_routing_to(store: Store, service: str) -> list[str]:
