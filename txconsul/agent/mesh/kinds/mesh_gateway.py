@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Mapping
+
 from msgspec.structs import asdict, replace
 
 from txconsul.agent.mesh.gateway_queries import remote_mesh_gateways
 from txconsul.agent.mesh.kinds.mesh_gateway_peering import collect_peering
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, service_instances, service_subsets
+from txconsul.configuration.definitions.sidecar import SUFFIX
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -32,12 +35,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[MeshGateway]:
     request = ConfigEntryQuery(datacenter=queries.datacenter, kind=ServiceResolverConfigEntry.KIND)
     entries = queries.read("the list of resolvers", config_entries.list_, request, is_list=True)
     resolvers = {entry.name: entry for entry in entries or () if isinstance(entry, ServiceResolverConfigEntry)}
-    services = []
-    for name in sorted(names or ()):
-        yield
-        service = queries.cached(_service, name, name, resolvers.get(name, _NO_RESOLVER))
-        if service.subsets:
-            services.append(service)
+    services = yield from _services(queries, names or {}, resolvers)
     limits = _limits(queries, proxy.service.service)
     return MeshGateway(
         proxy=proxy,
@@ -54,10 +52,37 @@ def _servers(queries: Queries) -> ExposedServers:
     return ExposedServers(domain=queries.sources.domain, servers=servers.nodes)
 
 
-def _service(queries: Queries, name: str, resolver: ServiceResolverConfigEntry) -> ServiceSubsets:
-    """Return a service with those of its subsets that have instances in the mesh."""
+def _services(
+    queries: Queries, names: Collection[str], resolvers: Mapping[str, ServiceResolverConfigEntry]
+) -> Steps[list[ServiceSubsets]]:
+    """
+    Return the services that have instances in the mesh.
+
+    Half of the catalog's names are those of sidecars, and the list does not say which. The usual name of a service's
+    sidecars gets no query if they have it, unless it has a resolver or sidecars of its own.
+    """
+    services, sidecars = [], set()
+    for name in sorted(names):  # a service comes before its sidecars
+        if name in sidecars and name not in resolvers and name + SUFFIX not in names:
+            continue
+        yield
+        service, may_have_sidecars = queries.cached(_service, name, name, resolvers.get(name, _NO_RESOLVER))
+        if may_have_sidecars:
+            sidecars.add(name + SUFFIX)
+        if service.subsets:
+            services.append(service)
+    return services
+
+
+def _service(queries: Queries, name: str, resolver: ServiceResolverConfigEntry) -> tuple[ServiceSubsets, bool]:
+    """
+    Return a service with those of its subsets that have instances in the mesh, and whether it has sidecars with the
+    usual name. That is assumed until the first response.
+    """
     service = service_subsets(queries, name, resolver, connect=True)
-    return replace(service, subsets=[(subset, instances) for subset, instances in service.subsets if instances.nodes])
+    subsets = [(subset, instances) for subset, instances in service.subsets if instances.nodes]
+    found = (node.service.service for _, instances in subsets for node in instances.nodes if node.service)
+    return replace(service, subsets=subsets), queries.was_pending() or name + SUFFIX in found
 
 
 def _limits(queries: Queries, gateway: str) -> dict[str, int]:
