@@ -35,9 +35,14 @@ def failed_seeds(search: str) -> list[int]:
     return [int(words[1]) for words in lines if words[:1] == [search]]
 
 
+def new_seeds(number: int) -> range:
+    """Return C{tries(number)} seeds."""
+    return range(SEED_BASE, SEED_BASE + tries(number))
+
+
 def seeds(search: str, number: int) -> list[int]:
-    """Return the L{failed_seeds} of a search, and C{tries(number)} others."""
-    return [*failed_seeds(search), *range(SEED_BASE, SEED_BASE + tries(number))]
+    """Return the L{failed_seeds} of a search, and its L{new_seeds}."""
+    return [*failed_seeds(search), *new_seeds(number)]
 
 
 def long_search(test: Test) -> Test:

@@ -12,7 +12,7 @@ from simulation import agents, agents_faults, agents_workloads
 from simulation.agents import AgentsWorld
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
-from tests import planted_error, seeds, slow
+from tests import new_seeds, planted_error, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.consensus.read_indexes import ReadIndexes
@@ -43,7 +43,7 @@ class AgentsTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Clusters with random faults."""
-        for seed in seeds("agents", 10):
+        for seed in new_seeds(10):
             report = simulate(seed, kind="agents")
             if report is not None:
                 self.fail("\n" + report)

@@ -12,7 +12,7 @@ from simulation.datacenters.mesh import MeshClient
 from simulation.datacenters.replication import ReplicatedWriter
 from simulation.invariants import InvariantViolated
 from simulation.seeds import simulate, simulate_all
-from tests import failed_seeds, long_search, planted_error, seeds, slow
+from tests import failed_seeds, long_search, new_seeds, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.mesh import gateway_queries, upstreams
 from txconsul.agent.tokens import remote_token_resolver
@@ -42,7 +42,7 @@ class DatacentersTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Federations with random faults."""
-        self.assertHolds(seeds("datacenters", 4))
+        self.assertHolds(new_seeds(4))
 
     def test_absentPrimary(self) -> None:
         """A small federation with ACLs, whose secondaries change while the primary is away."""

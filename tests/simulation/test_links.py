@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.links.world import SCENARIOS
 from simulation.seeds import simulate
-from tests import planted_error, seeds, slow
+from tests import new_seeds, planted_error, slow, tries
 from txconsul.agent.requests import leader_checks
 from txconsul.grpc.pings import PingTimer
 from txconsul.raft import window
@@ -22,7 +22,7 @@ class LinksTests(SynchronousTestCase):
     @slow
     def test_seeds(self):
         """Each fault is tried, also in the smallest sample."""
-        reports = [simulate(seed, kind="links") for seed in seeds("links", 10 * len(SCENARIOS) // 3)]
+        reports = [simulate(seed, kind="links") for seed in new_seeds(10 * len(SCENARIOS) // 3)]
         self.assertEqual("\n".join(filter(None, reports)), "")
 
     @slow
@@ -30,7 +30,7 @@ class LinksTests(SynchronousTestCase):
         """Subscriptions leave a server without a leader even if it does not end them."""
         self.patch(health_subscriptions, "LEADERLESS_SECONDS", float("inf"))
         first = [*SCENARIOS].index("cut_off_server")
-        for seed in range(first, 4 * len(SCENARIOS), len(SCENARIOS)):
+        for seed in range(first, tries(4) * len(SCENARIOS), len(SCENARIOS)):
             self.assertIsNone(simulate(seed, kind="links"))
 
 

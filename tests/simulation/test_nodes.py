@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate
-from tests import planted_error, seeds, slow
+from tests import new_seeds, planted_error, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.catalog import member_registration
 
@@ -18,7 +18,7 @@ class NodesTests(SynchronousTestCase):
     @slow
     def test_seeds(self) -> None:
         """Clusters with random faults."""
-        for seed in seeds("nodes", 6):
+        for seed in new_seeds(6):
             report = simulate(seed, kind="nodes")
             if report is not None:
                 self.fail("\n" + report)

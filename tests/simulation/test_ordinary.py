@@ -11,7 +11,7 @@ from simulation.ordinary.steps import STEPS
 from simulation.ordinary.world import OrdinaryWorld
 from simulation.pausing import pauses_after_every_step
 from simulation.seeds import simulate
-from tests import failed_seeds, long_search, planted_error, seeds, slow
+from tests import long_search, new_seeds, planted_error, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.server import delegate
 from txconsul.agent.server.raft_data.checks import RaftData
@@ -133,17 +133,10 @@ class OrdinaryTests(SynchronousTestCase):
         """A secured server is replaced, and restored on a new machine."""
         self.assertPasses("secured")
 
-    @slow
-    def test_failedSeeds(self):
-        """Worlds that once failed."""
-        for seed in failed_seeds("ordinary"):
-            if report := simulate(seed, kind="ordinary"):
-                self.fail("\n" + report)
-
     @long_search
     def test_seeds(self):
         """Worlds whose seeds choose the setup and the steps."""
-        for seed in seeds("ordinary", 5):
+        for seed in new_seeds(5):
             report = simulate(seed, kind="ordinary")
             if report is not None:
                 self.fail("\n" + report)

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.outages import datacenter, world
 from simulation.seeds import simulate
-from tests import long_search, planted_error, seeds, slow
+from tests import long_search, new_seeds, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.mesh import blocking_watch, leaf_certificates
 from txconsul.agent.mesh.trusted_keys import TrustedKeys
@@ -67,7 +67,7 @@ class OutagesTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Worlds with random settings and faults."""
-        self.assertHolds(seeds("outages", 3))
+        self.assertHolds(new_seeds(3))
 
     def test_refusedByServer(self) -> None:
         """A server refuses a proxy while the agent has its token in the cache, and the power fails at once."""

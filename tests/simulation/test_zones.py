@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate
-from tests import planted_error, seeds, slow
+from tests import new_seeds, planted_error, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.autopilot_zones import ZoneVoters
 from txconsul.raft import autopilot_zones
@@ -15,7 +15,7 @@ class ZonesTests(SynchronousTestCase):
     @slow
     def test_seeds(self):
         """Clusters that lose servers and zones."""
-        for seed in seeds("zones", 3):
+        for seed in new_seeds(3):
             report = simulate(seed, kind="zones")
             if report is not None:
                 self.fail("\n" + report)

@@ -1,0 +1,39 @@
+"""The seeds that have ever failed in the simulations with whole agents. They are too slow for each change."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from simulation.seeds import simulate
+from tests import failed_seeds, long_search
+
+
+@long_search
+class FailedSeedsTests(SynchronousTestCase):
+    """No world violates a rule again."""
+
+    def assertHolds(self, kind):
+        tried = failed_seeds(kind)
+        self.assertTrue(tried)
+        self.assertEqual("\n".join(filter(None, (simulate(seed, kind=kind) for seed in tried))), "")
+
+    def test_agents(self):
+        self.assertHolds("agents")
+
+    def test_datacenters(self):
+        self.assertHolds("datacenters")
+
+    def test_links(self):
+        self.assertHolds("links")
+
+    def test_nodes(self):
+        self.assertHolds("nodes")
+
+    def test_ordinary(self):
+        self.assertHolds("ordinary")
+
+    def test_outages(self):
+        self.assertHolds("outages")
+
+    def test_zones(self):
+        self.assertHolds("zones")
