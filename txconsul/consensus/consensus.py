@@ -208,10 +208,10 @@ class Consensus(RaftRunner):
         return Deferred.fromCoroutine(self._snapshot_transfer.open_current())
 
     def change_policy(self, policy: SnapshotPolicy) -> None:
-        """Change when snapshots are written. This takes effect at the next check."""
+        """Change when snapshots are written."""
         self._policy = policy
         if self._driver is not None:
-            self._snapshot_transfer.policy = policy
+            self._snapshot_transfer.change_policy(policy)
 
     def restore(
         self, meta: SnapshotMeta, stream: BinaryIO, late: Callable[[], object] = lambda: None

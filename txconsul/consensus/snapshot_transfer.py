@@ -101,6 +101,13 @@ class SnapshotTransfer:
 
     # ---- writing ----
 
+    def change_policy(self, policy: SnapshotPolicy) -> None:
+        """Use another policy from the next check on. A new interval starts at once."""
+        old, self.policy = self.policy, policy
+        if policy.interval != old.interval and not self._stopped:
+            self._next_check.cancel()
+            self._schedule_check()
+
     def _schedule_check(self) -> None:
         interval = self.policy.interval
         self._next_check = self._clock.callLater(self._rng.uniform(interval, 2 * interval), self._take_if_due)

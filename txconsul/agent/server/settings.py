@@ -177,5 +177,5 @@ def snapshot_policy(configuration: AgentConfiguration) -> SnapshotPolicy:
 
 
 def reloadable_snapshots(consensus: Consensus) -> Part:
-    """Reloads the L{snapshot_policy}. A new interval applies after the present one has ended."""
+    """Reloads the L{snapshot_policy}."""
     return at_once(lambda configuration: consensus.change_policy(snapshot_policy(configuration)))
