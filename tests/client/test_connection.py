@@ -86,6 +86,44 @@ class FailoverTests(ClientTestCase):
         self.assertEqual(self.second.ask("GET", "/v1/agent/services").json(), {})
 
 
+@slow
+class ServerFailoverTests(ClientTestCase):
+    """A program that knows three servers, of which the first is the leader."""
+
+    servers = 3
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.first, *self.others = servers = sorted(self.cluster.servers, key=lambda server: not server.leads)
+        addresses = [f"{server.address}:8500" for server in servers]
+        self.client = Client(addresses, network=self.program.network, environment={})
+
+    def waiting(self, **options: Any) -> Deferred[Any]:
+        """Start a watch, and return its next value."""
+        watch = self.client.kv.watch("colour", **options)
+        self.result(anext(watch))
+        following = anext(watch)
+        self.cluster.advance(1)
+        return following
+
+    def test_cutOff(self) -> None:
+        """A watch leaves a server that still responds, but is cut off from the others."""
+        following = self.waiting()
+        self.cluster.part([self.first.name], [server.name for server in self.others])
+        self.cluster.advance(20)
+        self.others[0].ask("PUT", "/v1/kv/colour", "blue")
+        self.assertEqual(self.result(following, 5).text, "blue")
+
+    def test_staleWatchStays(self) -> None:
+        """A watch that needs no leader goes on waiting at the only server that is left."""
+        following = self.waiting(consistency="stale")
+        with self.assertNoLogs(LOG):
+            for server in self.others:
+                server.kill()
+            self.cluster.advance(30)
+        self.assertNoResult(following)
+
+
 class WatchTests(ClientTestCase):
     """One server."""
 

@@ -54,7 +54,7 @@ class AgentConnections:
         self._idle_max = idle_max
         self._connect_seconds = connect_seconds
         self._idle: list[AgentStream] = []
-        self._probed: list[Scope] = []
+        self._probed: dict[Scope, bool] = {}  # whether each needs a leader
         self._probing: Task[None] | None = None
         self._origin = f"{settings.scheme}://{settings.host}"
         self._is_proxied = address.proxy is not None and settings.scheme == "http"
@@ -150,23 +150,25 @@ class AgentConnections:
         return response
 
     @contextmanager
-    def probed(self) -> Iterator[None]:
+    def probed(self, *, needs_leader: bool) -> Iterator[None]:
         """
         End a block with L{Unreachable} as soon as the agent stops responding. A blocking query alone would notice a cut
         link or a host without power only after its whole wait.
+
+        @param needs_leader: also end it if the agent knows no leader, as when it is a server that is cut off.
         """
         with Scope(self._runtime) as scope:
-            self._probed.append(scope)
+            self._probed[scope] = needs_leader
             self._probing = self._probing or self._runtime.spawn(self._keep_probing())
             try:
                 yield
             finally:
-                self._probed.remove(scope)
+                del self._probed[scope]
                 if not self._probed and self._probing is not None:
                     self._probing.cancel()
                     self._probing = None
 
-    async def probe(self, method: str, seconds: float) -> None:
+    async def probe(self, method: str, seconds: float) -> Response:
         """
         Send a request that shows whether the agent runs; any status does. The system still accepts connections for a
         process that is paused, so other requests would wait for it.
@@ -177,15 +179,19 @@ class AgentConnections:
         """
         target = f"{self._address.settings.prefix}/v1/status/leader?stale"
         with self._runtime.timeout(seconds):
-            await self._send(method, target, b"", _Exchange(), may_repeat=False)
+            return await self._send(method, target, b"", _Exchange(), may_repeat=False)
 
     async def _keep_probing(self) -> None:
         while True:
             await self._runtime.sleep(PROBE_SECONDS)
             try:
-                await self.probe("GET", PROBE_SECONDS)
+                response = await self.probe("GET", PROBE_SECONDS)
             except (TimeoutError, TransportFailed) as error:
                 self.give_up(f"no response from {self._name}: {str(error) or 'i/o timeout'}")
+                continue
+            if response.body.strip() == b'""':
+                for scope in [scope for scope, needs_leader in self._probed.items() if needs_leader]:
+                    scope.fail(Unreachable(f"{self._name} knows no leader"))
 
     def give_up(self, cause: str) -> None:
         """Close the idle connections, and end the blocking queries with L{Unreachable}."""

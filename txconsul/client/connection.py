@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from txconsul.client.runtime.network import NetworkRuntime
     from txconsul.interfaces import INetwork
 
-#: Requests at a time, and as many urgent ones. Agents refuse more than 200 connections of one address.
+#: Ordinary requests at a time. There may be as many urgent ones, and as many of registrations. Agents refuse more than
+#: 200 connections of one address.
 REQUESTS_MAX = 16
 #: Seconds that a blocking query waits at the server.
 WAIT_SECONDS = 60.0
@@ -70,6 +71,7 @@ class _Pool:
         self.current = 0  # the agent that is asked first
         self.ordinary = Limit(runtime, options.requests_max)
         self.urgent = Limit(runtime, options.requests_max)
+        self.registrations = Limit(runtime, options.requests_max)
         self.watches = Limit(runtime, options.watches_max)
         self.long_waits: list[Scope] = []
         self.take_turns_until = 0.0
@@ -269,6 +271,11 @@ class Connection:
         async with self._pool.ordinary if timeout is None else self._pool.urgent:
             return await self._send(method, path, params, body, allowed, timeout or self.timeout, repeatable=repeatable)
 
+    async def put_for_registration(self, path: str, body: bytes = b"", allowed: Container[int] = ()) -> Response:
+        """Send a PUT that does not wait for other kinds of requests, so that no check expires meanwhile."""
+        async with self._pool.registrations:
+            return await self._send("PUT", path, _NONE, body, allowed, self.timeout)
+
     async def open_lines(self, path: str, body: bytes, seconds: float) -> ResponseLines:
         """Send a POST to the first agent. See L{AgentConnections.open_lines}."""
         return await self._pool.agents[0].open_lines(path, body, seconds)
@@ -329,7 +336,8 @@ class Connection:
         while True:
             number = order.pop(0)
             try:
-                with pool.agents[number].probed() if probed else nullcontext():
+                needs_leader = bool(order) and "stale" not in params  # the last agent waits for one
+                with pool.agents[number].probed(needs_leader=needs_leader) if probed else nullcontext():
                     token = self.first_agent.settings.token
                     response = await pool.agents[number].request(method, target, body, seconds)
                 if (response.status == 403 or is_all_filtered(response)) and self.is_token_replaced(token):

@@ -157,7 +157,8 @@ class Registration(Block[Mode]):
         await registering.wait()  # or it could arrive later
         try:
             if workers is None or workers.leave():
-                await self._connection.request("PUT", api_path("/v1/agent/service/deregister", self.id), allowed=(404,))
+                path = api_path("/v1/agent/service/deregister", self.id)
+                await self._connection.put_for_registration(path, allowed=(404,))
         except ClientError as error:
             _log.warning("service %s is not deregistered: %s", self.id, error)
             return False
@@ -219,12 +220,12 @@ class Registration(Block[Mode]):
         path = api_path("/v1/agent/check/update", self._check_id)
         async with self._sending:
             body = json.dumps({"Status": self._status, "Output": self._reason}).encode()
-            await self._connection.request("PUT", path, body=body, allowed=allowed)
+            await self._connection.put_for_registration(path, body, allowed)
 
     async def _register(self) -> None:
         check = self._check | {"Status": self._status, "DeregisterCriticalServiceAfter": DEREGISTER_AFTER}
         body = json.dumps({**self._definition, "Check": check}).encode()
-        request = self._connection.request("PUT", "/v1/agent/service/register", body=body)
+        request = self._connection.put_for_registration("/v1/agent/service/register", body)
         self._registering = self._connection.runtime.spawn(request)  # it goes on if this is cancelled
         with named_ports.explained(self._definition):
             await self._registering
