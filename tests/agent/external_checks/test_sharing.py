@@ -143,6 +143,26 @@ class TakeoverTests(ExternalTestCase):
 
 
 class NotRunTests(ExternalTestCase):
+    def stale_follower(self):
+        """Return a follower in a cluster that runs one check, and refuses another."""
+        self.launch({"server1": {"allowed_cidrs": ["10.20.0.0/16"]}}, servers=3, clients=0)
+        self.register({"near": "http://db/", "far": "http://10.30.0.5/"})
+        self.cluster.advance(15)
+        return next(server for server in self.cluster.servers if not server.leads)
+
+    @slow
+    def test_stale(self):
+        """With C{?stale}, a follower has the leader's list."""
+        self.assertEqual(set(self.not_run("stale", self.stale_follower())), {"far"})
+
+    @slow
+    def test_staleWithoutLeader(self):
+        """Without a leader, nothing runs any check."""
+        follower = self.stale_follower()
+        for server in {*self.cluster.servers} - {follower}:
+            server.kill()
+        self.assertEqual(set(self.not_run("stale", follower)), {"near", "far"})
+
     def test_off(self):
         """Only a definition on an external node is a fault. Other programs write the status of their checks."""
         self.launch({}, clients=1)

@@ -1,19 +1,18 @@
-"""
-Health.ShareChecks and Health.NotRun: the checks of nodes without an agent. Consul has no such methods.
-
-With C{?stale}, a follower lists only some of the checks that nothing runs.
-"""
+"""Health.ShareChecks and Health.NotRun: the checks of nodes without an agent. Consul has no such methods."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
-from txconsul.door.method_registry import Rule, server
+from txconsul.door.method_registry import Rule, call_method, server
 from txconsul.endpoints.acl import filters
 from txconsul.endpoints.catalog.failing import require_limit
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.records.catalog.external_checks import (
     EXTERNAL_NODE,
     LEASE_SECONDS,
@@ -26,6 +25,7 @@ from txconsul.records.catalog.external_checks import (
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.health import MAINTENANCE_IDS
 from txconsul.records.operator.checks_not_run import CheckNotRun, ChecksNotRun
+from txconsul.records.query import DEFAULT, Context
 from txconsul.state.catalog.external_nodes import checks_of_node, has_agent, is_esm_registered, is_esm_running
 from txconsul.steps import Steps
 
@@ -53,8 +53,12 @@ async def share_checks(server: ServerContext, request: ShareRequest, authorizer:
 
 @server("Health.NotRun", FailingRequest, Rule.READ, reply=ChecksNotRun)
 async def not_run(server: ServerContext, request: FailingRequest, authorizer: Authorizer) -> ChecksNotRun:
-    """The checks that nothing runs: all, or those of a node or service. Only the leader knows all of them."""
+    """The checks that nothing runs: all, or those of a node or service. Only the leader knows who runs a check."""
     require_limit(request.limit)
+    if request.options.allow_stale and server.status.leader_known and not server.status.is_leader:
+        context = Context(token=authorizer.secret, source="checks not run")
+        with suppress(Unavailable):
+            return await call_method(server.ask, not_run, replace(request, options=DEFAULT), context)
     return await server.slices.run(checks_not_run(server, request, authorizer))
 
 
@@ -117,7 +121,9 @@ class _Reasons:
             return f'its node has no agent, and lacks the metadata {EXTERNAL_NODE} = "true"', False
         if self._has_esm:
             return "consul-esm is registered, but all its instances are critical", True
-        if not self._is_leader or (check.create_index or node.create_index) <= self._unknown_index:
+        if not self._is_leader:
+            return "this server reaches no leader, which assigns the checks", True
+        if (check.create_index or node.create_index) <= self._unknown_index:
             return "", False
         if self._assignments is None or not self._assignments.has_agents:
             return "no agent with external_checks.enabled is in contact with the leader", True
