@@ -139,13 +139,17 @@ class ChangeDetector:
         self._index = index if index >= self._index or self._plan.is_events else 0
         return index
 
+    def skip_wait(self) -> None:
+        """Let the next request return at once."""
+        self._index, self._hash = 0, ""
+
     def failed(self) -> float:
         """
         The request failed. The next one will not block.
 
         @return: the pause before it, in seconds.
         """
-        self._index, self._hash = 0, ""
+        self.skip_wait()
         self._failures += 1
         return RETRY.pause(self._failures)
 

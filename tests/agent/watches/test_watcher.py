@@ -22,6 +22,11 @@ from txconsul.watches.change_detection import Cursor, WatchUpdate
 KEY = {"type": "key", "key": "a b", "token": "t", "datacenter": "dc2", "args": ["x"]}
 SERVICES = {"type": "services", "args": ["x"]}
 ONLY_CHANGES = {**SERVICES, "repeat_at_start": False}
+CURSORS_0_10 = {
+    "6b2965c41395b50bdcd6358e6bf89f89aaab9961cc1e1c7b54201b91690be9f9": {
+        "digest": "50e8660084976a10f0b3b9b3a6352d5881cbd219b5587a26224971a60ff2cc55"
+    }
+}
 
 
 def says(body: Any, index: int = 5, status: int = 200) -> HTTPResponse:
@@ -191,6 +196,45 @@ class WatcherTests(WatchingCase):
         self.assertEqual(len(self.changes), 1)
         self.asked[-1][1].callback(says({"b": []}, 10))
         self.assertEqual(len(self.changes), 2)
+
+    def test_newToken(self) -> None:
+        """A reload with another token asks with it at once, and repeats no event."""
+        events = {"type": "event", "args": ["x"]}
+        self.watch({**events, "token": "old"})
+        self.watchers.startService()
+        self.asked[-1][1].callback(says([{"ID": "first"}], 5))
+        self.changes[0][1].callback(True)
+        self.watch({**events, "token": "new"})
+        request, response = self.asked[-1]
+        self.assertEqual((request.target, request.header(b"x-consul-token")), (b"/v1/event/list?wait=5m", b"new"))
+        response.callback(says([{"ID": "first"}], 5))
+        self.assertEqual(len(self.changes), 1)
+
+    def test_newTokenDuringHandler(self) -> None:
+        """Another token does not end a running handler, and is used after it."""
+        self.watch(SERVICES)
+        self.watchers.startService()
+        self.asked[-1][1].callback(says({"a": []}, 5))
+        self.watch({**SERVICES, "token": "new"})
+        self.assertNoResult(self.changes[0][1])
+        self.changes[0][1].callback(True)
+        request = self.asked[-1][0]
+        self.assertEqual((request.target, request.header(b"x-consul-token")), (b"/v1/catalog/services?wait=5m", b"new"))
+
+    def test_restartWithNewToken(self) -> None:
+        """C{repeat_at_start = false} repeats nothing after a restart with another token."""
+        self.handle_and_restart({**ONLY_CHANGES, "token": "old"}, {"a": []}, {**ONLY_CHANGES, "token": "new"})
+        self.asked[-1][1].callback(says({"a": []}, 9))
+        self.assertEqual(len(self.changes), 1)
+
+    def test_formerKey(self) -> None:
+        """A cursor that 0.10.0 has stored for a watch with a token still counts."""
+        (self.directory / "watches.json").write_text(json.dumps(CURSORS_0_10))
+        self.begin()
+        self.watch({**ONLY_CHANGES, "token": "t"})
+        self.watchers.startService()
+        self.asked[-1][1].callback(says({"a": []}, 9))
+        self.assertEqual(self.changes, [])
 
     def test_failedHandler(self) -> None:
         """A change whose handler failed is reported again after a restart, but not before."""

@@ -41,6 +41,11 @@ class Cursors:
         self._cursors[key] = cursor
         self._write()
 
+    def rename(self, former_key: str, key: str) -> None:
+        """Give a cursor another key, if it exists."""
+        if former_key in self._cursors:
+            self.keep(key, self._cursors.pop(former_key))
+
     def forget_others(self, keys: Iterable[str]) -> None:
         """Delete the cursors of watches that do not exist any more."""
         current = set(keys)

@@ -59,6 +59,7 @@ class Watcher:
         self._progress = ChangeDetector(watch.plan, Cursor() if watch.repeat_at_start else cursors.find(watch.key))
         self._task: Deferred[None] | None = None
         self._is_handled = True
+        self._is_handler_running = False
         self.job = Job("watch", clock.seconds)
 
     def start(self) -> None:
@@ -77,6 +78,15 @@ class Watcher:
         """Stop the watch. A running handler is terminated."""
         cancel(self._task)
 
+    def change(self, watch: ConfiguredWatch) -> None:
+        """Use a definition with the same key. With another token, ask again, but let a running handler finish."""
+        before, self._watch = self._watch, watch
+        if watch.plan.token != before.plan.token:
+            self._progress.skip_wait()
+            if not self._is_handler_running:
+                self.stop()
+                self.start()
+
     async def _update(self, count: int) -> int | Incomplete:
         """Wait for a change, and handle it. A watch may wait for a hash, so the index is a count of new responses."""
         before = self._progress.next_params()
@@ -84,7 +94,11 @@ class Watcher:
         if change is not None:
             self.job.due_in(0)
             self._is_handled = False  # also if the handler raises
-            self._is_handled = await self._handler(change)
+            self._is_handler_running = True
+            try:
+                self._is_handled = await self._handler(change)
+            finally:
+                self._is_handler_running = False
             if self._is_handled:
                 self._cursors.keep(self._watch.key, change.cursor)
         count += self._progress.next_params() != before
@@ -135,6 +149,8 @@ class Watchers(Service):
     def change(self, watches: Iterable[ConfiguredWatch]) -> None:
         """Replace the watches. Those that have not changed keep running."""
         self._watches = list(watches)
+        for watch in self._watches:
+            self._cursors.rename(watch.former_key, watch.key)
         self._cursors.forget_others(watch.key for watch in self._watches)
         if self.running:
             self._start_and_stop()
@@ -156,7 +172,9 @@ class Watchers(Service):
         for key in [key for key in self._watchers if key not in keys]:
             self._watchers.pop(key).stop()
         for number, watch in enumerate(self._watches, 1):
-            if watch.key not in self._watchers:
+            if watch.key in self._watchers:
+                self._watchers[watch.key].change(watch)
+            else:
                 self._watchers[watch.key] = watcher = self._make(watch)
                 watcher.start()
             self._watchers[watch.key].job.subject = f"entry {number} ({watch.plan.type})"
