@@ -110,6 +110,19 @@ class ChangeTests(_AgentTestCase):
             found = [self.works(agent, after=9.0), self.works(agent, after=1.1)]
             self.assertEqual(found, [True, False], (is_server, kind, others))
 
+    def test_slowLink(self):
+        """With the default TTLs, a request waits for its outdated policy on a link that is always slow."""
+        agent = _Agent()
+        agent.delay = 0.5
+        for secret in ("first", "secret"):
+            agent.request(secret)
+            agent.clock.pump([0.5] * 31)
+        agent.objects["policy"] = REVOKED["policy"]
+        agent.clock.advance(1)
+        waiting = agent.request()
+        agent.clock.pump([0.25] * 8)
+        self.assertFalse(self.successResultOf(waiting).may("read", "acl"))
+
     def test_onlyOwnCalls(self):
         """A short TTL causes calls only for its own kind of object."""
         for is_server, kind in product((False, True), REVOKED):
@@ -183,6 +196,17 @@ class OutageTests(_AgentTestCase):
         agent.clock.advance(TRY_SECONDS)
         self.assertTrue(self.successResultOf(waiting).may("read", "acl"))
         self.assertTrue(self.works(agent, after=100))
+
+    def test_silentServersByDefault(self):
+        """With the default TTLs, a current token hardly waits for a policy that another token has fetched earlier."""
+        agent = _Agent()
+        self.works(agent, "first")
+        self.works(agent, after=25)
+        agent.delay = HOUR
+        agent.clock.advance(6)
+        waiting = agent.request()
+        agent.clock.advance(0.2)
+        self.assertTrue(self.successResultOf(waiting).may("read", "acl"))
 
     def test_stillDown(self):
         """Just after a failed renewal, no request waits for the next one."""
