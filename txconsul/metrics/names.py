@@ -82,6 +82,7 @@ _TABLE = """
     cache.stored.items | gauge | | Certificates, permissions and responses that the agent has stored
     cache.stored.written_bytes | counter | | Bytes written to the files of stored items
     cache.trust-bundles.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.virtual-ip.* | counter | | Hits, misses and fetches of cached results of this type
     catalog.connect.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
     catalog.connect.query-tags | counter | service tag | Queries for a service with a tag
     catalog.connect.not-found | counter | service | Queries for a service without a result

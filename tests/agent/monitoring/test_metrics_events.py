@@ -200,7 +200,7 @@ class RequestTests(MetricsTestCase):
     @changes(
         "cache.config-entry.* cache.config-entries.* cache.resolved-service-config.* cache.gateway-services.*",
         "cache.federation-state-list-mesh-gateways.* cache.exported-peered-services.*",
-        "cache.peer-trust-bundle.* cache.trust-bundles.* cache.peers.* cache.service-dump.*",
+        "cache.peer-trust-bundle.* cache.trust-bundles.* cache.peers.* cache.service-dump.* cache.virtual-ip.*",
     )
     def test_cacheOfProxies(self) -> None:
         """A client agent caches the other queries of proxies and gateways."""
@@ -209,6 +209,7 @@ class RequestTests(MetricsTestCase):
             ("ConfigEntry.List", {"kind": "mesh"}),
             ("ConfigEntry.ResolveServiceConfig", {"name": "web"}),
             ("Catalog.GatewayServices", {"service_name": "ingress"}),
+            ("Catalog.VirtualIPForService", {"service_name": "web"}),
             ("FederationState.ListMeshGateways", {}),
             ("Internal.ExportedPeeredServices", {}),
             ("Internal.ServiceDump", {}),

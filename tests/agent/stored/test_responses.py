@@ -67,6 +67,18 @@ class UseTests(RestartingTestCase):
         self.cluster.advance(0.1)
         self.assertEqual((self.action(), self.match().headers["age"]), ("deny", "0"))
 
+    def test_virtualAddress(self):
+        """The virtual address of a service is known without servers, also after a restart."""
+        self.begin()
+        proxy = {"Service": "db-proxy", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "db"}}
+        ask(self.server, "PUT", "catalog/register", {"Node": "db1", "Address": "10.9.0.2", "Service": proxy})
+        answers = [self.resolve("db.virtual")]
+        self.cluster.advance(10)
+        self.stop_servers()
+        answers.append(self.resolve("db.virtual"))
+        self.reboot()
+        self.assertEqual([*answers, self.resolve("db.virtual")], [["240.0.0.1"]] * 3)
+
     def test_serversFirst(self):
         """With servers, what has changed meanwhile counts from the first request."""
         self.begin()

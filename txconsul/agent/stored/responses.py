@@ -32,7 +32,7 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import FairQueue, TimeSlicer
 from txconsul.endpoints import ui
 from txconsul.endpoints.catalog import query_execution, reads
-from txconsul.endpoints.mesh import federation, intentions
+from txconsul.endpoints.mesh import federation, gateways, intentions
 from txconsul.records.catalog.nodes import instance_key
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteResponse
 from txconsul.records.mesh.intentions import IntentionQueryRequest
@@ -55,6 +55,7 @@ _INSTANCES = frozenset(
         reads.node_services,
         query_execution.execute,
         federation.mesh_gateways,
+        gateways.virtual_ip_for_service,
         ui.service_dump,
         reads.datacenters,
     )

@@ -50,6 +50,7 @@ MANUAL_MAX = 8
     "Catalog.VirtualIPForService",
     ServiceSpecificRequest,
     lambda request: (virtual_ip(request.service_name, request.peer_name),),
+    cached_as=CachedType("virtual-ip", refreshes=False, blocks=False),  # Consul's reply has no index
 )
 def virtual_ip_for_service(store: Store, request: ServiceSpecificRequest, authorizer: Authorizer) -> tuple[int, str]:
     """The virtual IP of a service; empty for none."""
