@@ -371,6 +371,16 @@ class KeyTests(_MethodTestCase):
             self.assertRefused("'key:list'", self.call, method, token)
         self.assertRefused("'key:list'", self.call, "KVS.Folder", token, limit=1)
 
+    def test_listsInTransactions(self):
+        """With C{enable_key_list_policy}, C{get-tree} needs that permission too, and C{get} does not."""
+        for verb, permission, keys in (("get-tree", "read", []), ("get-tree", "list", [b"a"]), ("get", "read", [b"a"])):
+            token = permitted(f"key_prefix:{permission}:")
+            token.key_lists = True
+            ops = (TxnOp(kv=TxnKVOp(verb=verb, dir_ent=DirEntry(key=b"a"))),)
+            response = self.call("Txn.Read", token, ops=ops)[0]
+            self.assertEqual([result.kv.key for result in response.results or ()], keys)
+            self.assertEqual("key:list" in repr(response.errors), not keys)
+
     def test_listRevoked(self):
         """A request that waits for events needs that permission again when they come."""
         token = permitted("key_prefix:read:")

@@ -153,6 +153,8 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
             _refuse_dot_segments(entry.key)
     elif op in _CHECK_VERBS:
         authorizer.require("read", "key", entry.key)
+    elif op == "get-tree":
+        authorizer.require_key_list(entry.key)
     elif op not in _READ_VERBS:
         raise InvalidRequest(f"unknown KV operation: {op}")
     if op != "lock" or leader is None:
