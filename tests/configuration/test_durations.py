@@ -166,6 +166,18 @@ for _key in ROWS:
     setattr(EffectTests, "test_" + re.sub(r"\W+", "_", _key), lambda self, key=_key: self.check(key))
 
 
+class ShortQueryTimeTests(Files):
+    def test_firstResponse(self) -> None:
+        """The times of blocking queries do not limit a request that waits for the first response of a slow server."""
+        for key in ("default_query_time", "max_query_time"):
+            trial = Trial(self, key, 1, by_reload=False)
+            client = trial.start(1, 1)["client1"]
+            self.addCleanup(trial.end)
+            for path in ("catalog/services?cached", "agent/connect/ca/leaf/web"):
+                trial.server.pause(2)
+                trial.time_of(client, "GET", path, 200)
+
+
 class ReloadTests(Files):
     def test_shorterSnapshotInterval(self) -> None:
         """A new C{raft_snapshot_interval} does not wait for the end of the old one."""

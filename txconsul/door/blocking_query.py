@@ -40,6 +40,9 @@ JITTER_SHARE = 1 / 16
 RESTORE_SECONDS = 0.25
 #: For so many seconds after a restore, queries are expected with an index from before it.
 AFTER_RESTORE_SECONDS = 300.0
+#: How long a request without an index waits for a cache to get its first value. The times of blocking queries do not
+#: apply to it: it would fail if they are short.
+FIRST_VALUE_SECONDS = 300.0
 
 
 def bounded_seconds(requested: int, default: float, longest: float) -> float:

@@ -34,6 +34,7 @@ from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, uris_of
 from txconsul.connect.leaf_renewal import URGENT_SHARE, Leaf, RequestLeaf
+from txconsul.door.blocking_query import FIRST_VALUE_SECONDS
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.driver import Driver
@@ -280,6 +281,7 @@ class LeafCertificates(Service):
         index = 0 if leaf.issued is None else leaf.issued.modify_index
         if valid and min_index and (index > min_index or min_index == leaf.replaced_index != index):
             return self._response(leaf, CacheStatus(True, now - leaf.issued_at))
+        seconds = seconds or (self._wait if min_index else FIRST_VALUE_SECONDS)
         if not min_index or not (valid or leaf.life.came_expired):
             leaf.life.want(now)
             leaf.driver.schedule_drain()
@@ -288,9 +290,9 @@ class LeafCertificates(Service):
             if self._is_usable(leaf):
                 if leaf.is_loaded:
                     return self._response(leaf)
-                seconds = min(seconds or self._wait, REPLACEMENT_SECONDS)
+                seconds = min(seconds, REPLACEMENT_SECONDS)
         done: Deferred[ReadResponse[IssuedCert]] = Deferred(partial(self._remove_waiter, leaf))
-        timer = self._clock.callLater(seconds or self._wait, self._on_timeout, leaf, done)
+        timer = self._clock.callLater(seconds, self._on_timeout, leaf, done)
         leaf.waiting[done] = (min_index, timer)
         return done
 

@@ -42,7 +42,7 @@ from txconsul.caching.entry import (
 )
 from txconsul.codec.gomsgpack import encode
 from txconsul.dns.catalog_lookups import DNS_SOURCE
-from txconsul.door.blocking_query import bounded_seconds
+from txconsul.door.blocking_query import FIRST_VALUE_SECONDS, bounded_seconds
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.read_responses import CacheStatus, ReadResponse, View
 from txconsul.door.token_resolver import ACLNotFound
@@ -382,8 +382,9 @@ class AgentCache:
         Respond when a newer value comes, or when the time is up. A request without an index does not wait for a newer
         value.
         """
-        requested = options.max_query_time if options.min_query_index else 0
-        seconds = bounded_seconds(requested, self._default_query_time, self._max_query_time)
+        seconds = FIRST_VALUE_SECONDS
+        if options.min_query_index:
+            seconds = bounded_seconds(options.max_query_time, self._default_query_time, self._max_query_time)
         seconds = limit_wait(seconds, options.min_query_index, waiter.entry.index, waiter.entry.peak_index)
         if fallback_after is not None:
             seconds = 0.0 if waiter.entry.failures else fallback_after
