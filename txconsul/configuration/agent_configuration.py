@@ -260,7 +260,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
         "A server that was stopped for longer does not start.", "ServerRejoinAgeMax", "168h"
     )
 
-    encrypt: str = setting("Key of the gossip encryption, base64.", "EncryptKey", flag="encrypt")
+    encrypt: str = setting("First key of the gossip encryption, base64.", "EncryptKey", flag="encrypt")
     encrypt_verify_incoming: bool = setting(
         "Refuse gossip that is not encrypted.", "StaticRuntimeConfig.EncryptVerifyIncoming", True
     )
@@ -272,7 +272,10 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     )
 
     default_query_time: float = setting(
-        "Wait time of a blocking query without `wait`.", "DefaultQueryTime", "300s", flag="default-query-time"
+        "Wait time of a blocking query to this agent without `wait`.",
+        "DefaultQueryTime",
+        "300s",
+        flag="default-query-time",
     )
     max_query_time: float = setting(
         "Maximum wait time of a blocking query.", "MaxQueryTime", "600s", flag="max-query-time"
@@ -313,7 +316,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     enable_central_service_config: bool = setting(
         "Apply `service-defaults` and `proxy-defaults` to proxies.", "EnableCentralServiceConfig", True
     )
-    enable_debug: bool = setting("Serve `/debug/pprof`.", "EnableDebug", dev=True, reload=True)
+    enable_debug: bool = setting("Serve `/debug/pprof` also without ACLs.", "EnableDebug", dev=True, reload=True)
     disable_host_node_id: bool = setting(
         "Generate a random node ID. `false` derives it from the machine's ID, so only one agent can run per machine.",
         "DisableHostNodeID",
@@ -329,7 +332,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     disable_http_unprintable_char_filter: bool = setting(
         "Accept paths with unprintable characters.", "DisableHTTPUnprintableCharFilter"
     )
-    disable_kv_key_validation: bool = setting("Accept any key in the KV store.", "DisableKVKeyValidation")
+    disable_kv_key_validation: bool = setting("On a server: accept any key in the KV store.", "DisableKVKeyValidation")
     auto_reload_config: bool = setting(
         "Reload the configuration when a file changes.", "AutoReloadConfig", flag="auto-reload-config"
     )
@@ -402,7 +405,9 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     services: _Services = setting("Services of this node.", "Services", reload=True)
     checks: _Checks = setting("Checks of this node.", "Checks", reload=True)
     config_entries: tuple[Mapping[str, object], ...] = setting(
-        "Initial configuration entries of a new cluster.", "ConfigEntryBootstrap", key="config_entries.bootstrap"
+        "Configuration entries that each new leader of the primary creates if they are missing.",
+        "ConfigEntryBootstrap",
+        key="config_entries.bootstrap",
     )
     feature_gates: Mapping[str, bool] = setting(
         "Initial feature gates of a datacenter, by name.", "FeatureGatesBootstrap", key="feature_gates.bootstrap"

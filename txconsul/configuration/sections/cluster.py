@@ -248,7 +248,9 @@ class ACL(Section, frozen=True, kw_only=True):
         "extend-cache",
     )
     policy_ttl: float = setting("How long policies are cached.", "ACLResolverSettings.ACLPolicyTTL", "30s")
-    role_ttl: float = setting("How long roles are cached.", "ACLResolverSettings.ACLRoleTTL")
+    role_ttl: float = setting(
+        "How long roles are cached.", "ACLResolverSettings.ACLRoleTTL", otherwise="the shorter of the other two"
+    )
     token_ttl: float = setting("How long tokens are cached.", "ACLResolverSettings.ACLTokenTTL", "30s")
     enable_key_list_policy: bool = setting("Require `list` permission to list keys.", "ACLEnableKeyListPolicy")
     enable_token_replication: bool = setting("Replicate tokens from the primary datacenter.", "ACLTokenReplication")
