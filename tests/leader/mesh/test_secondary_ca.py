@@ -14,7 +14,7 @@ from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.signing import sign
 from txconsul.endpoints.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.errors import InvalidRequest
-from txconsul.leader.mesh.ca import CHECK_SECONDS, RETRY_SECONDS
+from txconsul.leader.mesh.ca import CHECK_SECONDS, CLOCK_CHECK_SECONDS, RETRY_SECONDS
 from txconsul.records.mesh.certificate_requests import CASignRequest
 
 
@@ -64,6 +64,16 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         chain = self.check_leaf()
         chain[2].verify_directly_issued_by(read_certificate(old.root_cert))  # the cross-signed root
         self.assertEqual(len(chain), 3)
+
+    def test_oldRootEnds(self) -> None:
+        """Both datacenters drop a replaced root after twice C{LeafCertTTL}, without waiting for an hourly check."""
+        self.authority.startService()
+        self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
+        found = []
+        for minutes in (119, 3):
+            self.pass_time(CLOCK_CHECK_SECONDS, round(minutes * 60 / CLOCK_CHECK_SECONDS))
+            found.append([len(self.roots(self.primary).roots), len(self.roots().roots)])
+        self.assertEqual(found, [[2, 2], [1, 1]])
 
     def test_renewed(self) -> None:
         """

@@ -160,11 +160,13 @@ class CertificateAuthority(Service):
         super().stopService()
 
     def _observe_time(self) -> None:
-        """Count the time of the replaced roots, and check the CA after a jump of the time of day."""
-        for request in self._waits.writes(root_records.replacements(self._state.roots())):
+        """Count the time of the replaced roots. Check the CA when one is due, and after a jump of the time of day."""
+        replaced = root_records.replacements(self._state.roots())
+        for request in self._waits.writes(replaced):
             writing = self._term().propose(Command.SYSTEM_METADATA, request)
             writing.addErrback(lambda reason: reason.trap(TxconsulError))  # the next call repeats it
-        if abs(self._now() - self._clock.seconds() - self._offset) > CLOCK_CHECK_SECONDS:
+        has_jumped = abs(self._now() - self._clock.seconds() - self._offset) > CLOCK_CHECK_SECONDS
+        if has_jumped or (replaced and self._old_roots()):
             self._check_within(0)
 
     def _check(self) -> None:
