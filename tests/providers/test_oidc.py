@@ -34,11 +34,11 @@ DISCOVERY = "/.well-known/openid-configuration"
 class OIDCTestCase(SynchronousTestCase):
     """@ivar agent: gets the requests: a client agent, if there is one."""
 
-    def start(self, servers=1, clients=0, **more):
+    def start(self, servers=1, clients=0, acl=ACL, **more):
         self.log = []
         globalLogPublisher.addObserver(observer := lambda event: self.log.append(formatEvent(event)))
         self.addCleanup(globalLogPublisher.removeObserver, observer)
-        configuration = {} if more.get("secure") else {"acl": ACL, "primary_datacenter": "dc1"}
+        configuration = {} if more.get("secure") else {"acl": acl, "primary_datacenter": "dc1"}
         self.cluster = MemoryCluster(servers, clients, configuration=configuration, **more).start()
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(15 if servers > 1 or more else 2)
@@ -128,6 +128,15 @@ class LoginTests(OIDCTestCase):
         secret = self.log_in(query="?dc=dc1")["SecretID"]
         self.assertIn(secret, self.cluster.leader("dc2").agent.server.store.tables.acl.tokens.rows)
         self.done("POST", "acl/logout", token=secret)
+
+    @slow
+    def test_logoutWithoutReplication(self):
+        """A logout in a secondary that stores no tokens deletes the primary's token."""
+        self.start(1, 1, {**ACL, "enable_token_replication": False}, datacenters=("dc1", "dc2"))
+        self.create(query="?dc=dc1", fields={"TokenLocality": "global"})
+        secret = self.log_in(query="?dc=dc1")["SecretID"]
+        self.done("POST", "acl/logout", token=secret)
+        self.refused(self.ask("GET", "acl/token/self?dc=dc1", token=secret), "ACL not found")
 
     def test_authURL(self):
         self.start()

@@ -61,6 +61,12 @@ def redirect_resolution(request: Resolution, server: ServerContext) -> Resolutio
     return request if is_in_state(server, secret) else replace(request, datacenter=server.primary)
 
 
+def redirect_logout(request: R, server: ServerContext) -> R:
+    """Like L{redirect_to_tokens}, unless the request names another datacenter: the token may be local there."""
+    is_for_here = request.datacenter in ("", server.status.datacenter)
+    return redirect_to_tokens(request, server) if is_for_here else require_acls(request, server)
+
+
 def require_tokens(request: R, server: ServerContext) -> R:
     """
     Return an ACL request unchanged if its datacenter stores tokens.
