@@ -221,13 +221,15 @@ class RegistrationTests(ClientTestCase):
 
     def test_busyClient(self) -> None:
         """The check passes while the program's other requests wait in a long queue."""
-        self.hold(self.program, ttl=3).addErrback(lambda failure: failure.trap(CancelledError))
+        registration = self.client.services.registered("web", 80, ttl=3)
+        self.result(registration.open())
         self.cluster.advance(1)
         self.cluster["server1"].disk.sync_seconds = lambda: 0.5
         writes = [self.client.kv.put(f"key{number}", "1") for number in range(200)]
         self.cluster.advance(6)
         self.assertEqual((self.healthy(), writes[-1].called), (["web-80"], False))
         self.result(writes[-1])
+        self.result(registration.close())
 
     def test_startWithoutAgent(self) -> None:
         """A program that cannot reach its agent at first does not renew the definition of a killed predecessor."""
