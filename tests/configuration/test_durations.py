@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from itertools import product
+from random import Random
 from typing import NamedTuple
 
 from twisted.python.reflect import namedAny
@@ -179,6 +180,19 @@ class ShortQueryTimeTests(Files):
 
 
 class ReloadTests(Files):
+    @slow
+    def test_longerClientTimeout(self) -> None:
+        """With a raised C{limits.rpc_client_timeout}, a large response crosses a slow link only once."""
+        trial = Trial(self, "limits.rpc_client_timeout", 90, by_reload=True)
+        self.addCleanup(trial.end)
+        cluster = trial.start(1, 0, 2, limits={"rpc_client_timeout": "3s"})
+        for number in range(40):
+            service = {"Service": "web", "Tags": [Random(number).randbytes(10_000).hex()]}
+            instance = {"Node": f"n{number}", "Address": timings.OTHER_HOST, "Service": service}
+            trial.ask(cluster["dc2-server1"], "PUT", "catalog/register", instance)
+        cluster.wire.limit(["server1"], ["dc2-server1"], mbit=0.2)
+        self.assertLess(trial.time_of(trial.server, "GET", "health/service/web?dc=dc2&cached", 200), 30)
+
     def test_shorterSnapshotInterval(self) -> None:
         """A new C{raft_snapshot_interval} does not wait for the end of the old one."""
         trial = Trial(self, "raft_snapshot_interval", 5, by_reload=True)

@@ -56,6 +56,7 @@ class RemoteStreams(HealthStreams):
         budget: Budget,
     ) -> None:
         self._router = router = routing.router
+        self._calls = routing.forwarder
         super().__init__(
             configuration, forwarder, router, dialer, clock, rng=rng, metrics=metrics, importer=importer, budget=budget
         )
@@ -83,7 +84,7 @@ class RemoteStreams(HealthStreams):
 
     def _wait_seconds(self, request: ServiceSpecificRequest) -> float:
         if not request.options.min_query_index:  # on a slow link, a query beside the snapshot would only delay both
-            return self._configuration.limits.rpc_client_timeout
+            return self._calls.call_timeout
         return super()._wait_seconds(request)
 
     # ---- Consul's events do not say that ACLs refuse a request, or hide instances ----
