@@ -301,6 +301,19 @@ class DenialTests(RestartingTestCase):
         self.reboot()
         self.assertIsNone(self.action(secret))
 
+    def test_expiredTokenWithoutService(self):
+        """Without servers, the cached responses of a token that is not stored end when it expires, and not before."""
+        self.begin()
+        body = {"Policies": self.token(WEB)["Policies"], "ExpirationTTL": "60s"}
+        secret = ask(self.server, "PUT", "acl/token", body).json()["SecretID"]
+        statuses = []
+        for seconds in (1, 50, 15):
+            self.cluster.advance(seconds)
+            statuses.append(ask(self.client, "GET", "health/service/db?cached", secret=secret).status)
+            self.cluster.advance(1)
+            self.stop_servers()
+        self.assertEqual([status == 200 for status in statuses], [True, True, False])
+
     def deny_without_one_server(self):
         """Restart the agent when the only server that runs has no leader, and has missed the denial."""
         behind = next(server for server in self.cluster.servers if not server.leads)

@@ -88,6 +88,7 @@ class AgentCache:
 
     @ivar counts: see L{Cache}.
     @ivar on_unavailable: called with the datacenter of each fetch that has failed without a refusal.
+    @ivar has_expired: returns whether a token is known to have expired.
     """
 
     _log = Logger("txconsul.cache")
@@ -138,6 +139,7 @@ class AgentCache:
             stored.on_dropped = self._on_stored_dropped
         self._closed = False
         self.on_unavailable: Callable[[str], object] = lambda datacenter: None
+        self.has_expired: Callable[[str], bool] = lambda token: False
         self._driver = Driver(
             self._core,
             clock,
@@ -408,7 +410,8 @@ class AgentCache:
 
     def _on_token_changed(self, entry: CacheEntry) -> None:
         """The permissions of an entry's token have changed. Its end needs no server."""
-        if self._stored is not None and self._stored.responses.has_expired(entry.request[2].token):
+        token = entry.request[2].token
+        if self.has_expired(token) or (self._stored is not None and self._stored.responses.has_expired(token)):
             self._core.remove(entry, ACLNotFound())
         self._refetch(entry)
 

@@ -172,6 +172,11 @@ class RemoteTokenResolver:
         self._policy_version += 1
         self._expired_version = self._policy_version
 
+    def has_expired(self, token: str) -> bool:
+        """Return whether a cached token has reached its time of expiry."""
+        cached = self._cache.get(token)
+        return cached is not None and cached.expires_at is not None and cached.expires_at <= self._wall_ns()
+
     def recover_with(self, token: str) -> None:
         self._recovery = token
 

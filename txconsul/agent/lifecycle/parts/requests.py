@@ -132,6 +132,7 @@ class RequestParts:
         tokens = self.context.token_resolver if self.server is None else self.server.context.acl.primary_tokens
         if isinstance(tokens, RemoteTokenResolver):
             back.listen(tokens.expire_all)
+            self.cache.has_expired = tokens.has_expired
         self.cache.on_unavailable = back.report_failure
         back.listen(self.cache.retry_now)
         self.delegate.door.on_long_pause = back.report_failure
