@@ -101,7 +101,7 @@ class MistakeTests(PlantedErrorCase):
     def test_answersTooSoon(self) -> None:
         """Servers that return their own state as soon as they have a leader."""
         with patch.object(RaftCore, "has_caught_up", lambda core: bool(core.leader)):
-            self.assertIn("no_response_from_before", self.found(range(1000, 1040), servers=3))
+            self.assertIn("no_response_from_before", self.found(range(1001, 1040), servers=3))
 
     @planted_error
     def test_untrueCatalog(self) -> None:

@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.datacenters import changing_primaries, faults, federation, world
 from simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
+from simulation.datacenters.federation import others
 from simulation.datacenters.mesh import MeshClient
 from simulation.datacenters.replication import ReplicatedWriter
 from simulation.invariants import InvariantViolated
@@ -166,8 +167,17 @@ class MistakeTests(PlantedErrorCase):
             request._reads = True
             on_failure(request, failure, server)
 
+        class BusyWriter(RemoteClient):
+            """The server must fall silent between a write and its response."""
+
+            pause = 0.05
+
+            async def step(self):
+                targets = [dc for dc in others(self._dc) if dc in self._federation.ready]
+                await self._write(self._any_agent(), self._rng.choice(targets))
+
         self.patch(RemoteRequest, "on_failure", repeat)
-        self.assertFinds("writes_are_applied_once", [RemoteClient] * 3, fault="silent_server", servers=3)
+        self.assertFinds("writes_are_applied_once", [BusyWriter], fault="silent_server", servers=3)
 
     @planted_error
     def test_serialFailover(self) -> None:
