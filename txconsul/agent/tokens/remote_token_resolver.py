@@ -28,9 +28,7 @@ from txconsul.acl.token_uses import SEEN_SECONDS
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.cached_token import CachedToken, OriginalToken
-from txconsul.agent.tokens.link_cache import (
-    SECONDS_MIN,
-)
+from txconsul.agent.tokens.link_cache import SECONDS_MIN
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions
 from txconsul.agent.tokens.token_fetcher import ANY_SERVER, TokenFetcher, is_refusal
@@ -51,9 +49,7 @@ from txconsul.errors import (
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.objects import ACLPolicy
-from txconsul.records.acl.requests import (
-    ACLTokenResponse,
-)
+from txconsul.records.acl.requests import ACLTokenResponse
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import QueryOptions
 from txconsul.records.secrets import same_secret
@@ -81,8 +77,6 @@ _UNKNOWN_BYTES = 1500
 STILL_DOWN_SECONDS = 5.0
 #: Links that are nearly outdated count so much longer, so that the requests that have waited can use them.
 _LINKS_SECONDS_MIN = 0.25
-#: A renewal of links counts as overdue after this multiple of the last lookup's duration, but not before these seconds.
-_OVERDUE_FACTOR, _OVERDUE_SECONDS_MIN = 5, 0.2
 #: The values of C{down_policy} that extend the cache.
 EXTENDING = ("extend-cache", "async-cache")
 
@@ -153,8 +147,6 @@ class RemoteTokenResolver:
         self._clock = clock
         #: The tokens whose request takes so long that their stored permissions or C{down_policy} count meanwhile.
         self._overdue: set[str] = set()
-        #: How long the last successful request for a token took, with its roles and policies.
-        self._lookup_seconds = 0.0
         if stored is not None:
             stored.cached = self._permissions_to_store
         self._store = store
@@ -243,19 +235,9 @@ class RemoteTokenResolver:
         resolution = Deferred.fromCoroutine(self._renew_links(token, cached))
         if self._clock is not None:
             is_down = cached.links_failed and self._seconds() < cached.links_until + STILL_DOWN_SECONDS
-            timer = self._clock.callLater(0 if is_down else self._wait_for_links(), self._on_overdue, token)
+            timer = self._clock.callLater(0 if is_down else self._fetcher.links_wait_seconds(), self._on_overdue, token)
             resolution.addBoth(_cancel_timer, timer)
         return resolution
-
-    def _wait_for_links(self) -> float:
-        """
-        Return how many seconds a request with a current token waits for its roles and policies. Unless their TTL is
-        shorter than the token's, they are outdated only because another token has fetched them earlier. Silent servers
-        must not stall the request for that, so it waits only while a reply is still likely.
-        """
-        if self._fetcher.links_ttl < self._settings.token_ttl:
-            return TRY_SECONDS
-        return min(max(_OVERDUE_FACTOR * self._lookup_seconds, _OVERDUE_SECONDS_MIN), TRY_SECONDS)
 
     def _is_current(self, cached: CachedToken, now: float) -> bool:
         """Return whether a cached token itself needs no request. Its roles and policies may."""
@@ -502,7 +484,6 @@ class RemoteTokenResolver:
         @param share: whether the other servers request it too, if it is new here or has changed.
         @param uses_cache: whether cached roles and policies count.
         """
-        started = self._seconds()
         try:
             token, roles, policies, links_until = await self._fetcher.fetch(ask, presented, options, uses_cache)
         except TxconsulError as error:
@@ -510,7 +491,6 @@ class RemoteTokenResolver:
                 await self._delete(presented, self._stored)
             raise
         now, before = self._seconds(), self._original(presented)
-        self._lookup_seconds = now - started
         original = OriginalToken(token, roles, policies, now, now)
         if before is not None and before[:3] == original[:3] and now < before.shared_at + SHARE_SECONDS:
             original = original._replace(shared_at=before.shared_at)

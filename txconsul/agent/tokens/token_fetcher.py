@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from math import inf
 from typing import TYPE_CHECKING
 
+from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.tokens.cached_token import OriginalToken, TokenLinks, digest_of
 from txconsul.agent.tokens.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, usual_forms
 from txconsul.configuration.sections.cluster import ACL
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
 ANY_SERVER = QueryOptions(allow_stale=True)
 #: Servers may refuse to decode the request for a longer secret. That must not count as an outage.
 _SECRET_LENGTH_MAX = 32 << 10
+#: A renewal of links counts as overdue after this multiple of the last lookup's duration, but not before these seconds.
+_OVERDUE_FACTOR, _OVERDUE_SECONDS_MIN = 5, 0.2
 
 
 class TokenFetcher:
@@ -59,6 +62,10 @@ class TokenFetcher:
         self._datacenter = datacenter
         self._token_datacenter = token_datacenter
         self._store = store
+        self._seconds = seconds
+        self._token_ttl = settings.token_ttl
+        #: How long the last successful request for a token took, with its roles and policies.
+        self._lookup_seconds = 0.0
         self._policies: LinkCache[ACLPolicy] = LinkCache(
             "acl_policies",
             budget,
@@ -82,6 +89,16 @@ class TokenFetcher:
         """Return the shorter of the times for which roles and policies are cached."""
         return min(self._roles.ttl, self._policies.ttl)
 
+    def links_wait_seconds(self) -> float:
+        """
+        Return how many seconds a request with a current token waits for its roles and policies. Unless their TTL is
+        shorter than the token's, they are outdated only because another token has fetched them earlier. Silent servers
+        must not stall the request for that, so it waits only while a reply is still likely.
+        """
+        if self.links_ttl < self._token_ttl:
+            return TRY_SECONDS
+        return min(max(_OVERDUE_FACTOR * self._lookup_seconds, _OVERDUE_SECONDS_MIN), TRY_SECONDS)
+
     def with_replicated(self, original: OriginalToken) -> OriginalToken:
         """Return a token with the replicated roles and policies, which may have changed since it was cached."""
         roles = self._roles.newest(role_ids_of(original.token), original.roles)
@@ -101,6 +118,14 @@ class TokenFetcher:
 
         @param uses_cache: whether cached roles and policies count.
         """
+        started = self._seconds()
+        found = await self._fetch(ask, presented, options, uses_cache)
+        self._lookup_seconds = self._seconds() - started
+        return found
+
+    async def _fetch(
+        self, ask: Ask, presented: str, options: QueryOptions, uses_cache: bool
+    ) -> tuple[ACLToken, tuple[ACLRole, ...], tuple[ACLPolicy, ...], float]:
         if len(presented) > _SECRET_LENGTH_MAX:
             raise ACLNotFound()
         secret = presented or ANONYMOUS_SECRET
