@@ -7,11 +7,21 @@ import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
-from threading import Event
+from threading import Barrier, Event
 from typing import Any
 
-from tests.mesh.harness import Address, MeshTestCase, Response, Service, certificate_files, examples, new_address
+from tests.mesh.harness import (
+    Address,
+    MeshTestCase,
+    Request,
+    Response,
+    Service,
+    certificate_files,
+    examples,
+    new_address,
+)
 from tests.mesh.sds_cluster import start_sds_server
+from tests.waiting import DEADLINE_SECONDS
 
 SHOP, BLOG = {"host": "shop.example.com"}, {"host": "blog.example.com"}
 
@@ -136,6 +146,34 @@ class RouteTests(GatewayTestCase):
         self.addCleanup(finished.set)
         shop.respond = lambda request: Response(200 if finished.wait() else 500)
         self.assertEqual(web.get("/slow").status, 504)
+
+    def test_headerOrder(self) -> None:
+        """A service's C{Set} replaces what its rule has added, and its C{Add} comes after that."""
+        self.backend("shop")
+        [web] = self.listen({})
+        service = marked("one", Headers=[{"Set": {"X-A": "service"}, "Add": {"x-b": "service"}}])
+        self.route({"Filters": {"Headers": [{"Add": {"x-a": "rule", "x-b": "rule"}}]}, "Services": [service]})
+        self.start_gateway()
+        self.assertEventually(lambda: web.get().application, "shop")
+        headers = web.get("/", {"x-a": "client"}).json()["headers"]
+        self.assertEqual((headers["x-a"], headers["x-b"]), ("service", "rule,service"))
+
+    def test_manyRetries(self) -> None:
+        """All requests are retried, also if more than Envoy's default of three fail at once."""
+        shop, [web] = self.backend("shop").application, self.listen({})
+        self.route({"Filters": {"RetryFilter": {"RetryOnStatusCodes": [502]}}, "Services": [{"Name": "shop"}]})
+        self.start_gateway()
+        self.assertEventually(lambda: web.get().application, "shop")
+        together, statuses = Barrier(8, timeout=DEADLINE_SECONDS), iter([502] * 8 + [201] * 8)
+
+        def respond(request: Request) -> Response:
+            together.wait()
+            return Response(next(statuses))
+
+        shop.respond = respond
+        self.addCleanup(together.abort)
+        with ThreadPoolExecutor(8) as pool:
+            self.assertEqual([*pool.map(lambda _: web.get().status, range(8))], [201] * 8)
 
     def test_chains(self) -> None:
         """A gateway in the catalog divides requests by weight, and follows the routers and splitters of services."""

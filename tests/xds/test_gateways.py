@@ -134,13 +134,13 @@ class TerminatingTests(SynchronousTestCase):
         self.assertEqual([one["typed_config"]["cluster"] for one in other["filters"]], ["nowhere"])
 
     def test_requests(self) -> None:
-        """For a service with HTTP, the requests are inspected."""
+        """For HTTP, the requests are inspected. The resolver's timeout is left out, since a route may replace it."""
         there = self.gateway(instance("10.0.0.1"), protocol="http", auto_host_rewrite=True)
         (served,) = there[LISTENER]["default:10.0.0.9:8889"]["filter_chains"][0]["filters"]
         (route,) = there[ROUTE][served["typed_config"]["rds"]["route_config_name"]]["virtual_hosts"][0]["routes"]
         by_source = [{"connection_properties": {"source_ip": True}}]
         self.assertEqual(
-            route["route"], {"cluster": EXT, "auto_host_rewrite": True, "timeout": "3s", "hash_policy": by_source}
+            route["route"], {"cluster": EXT, "auto_host_rewrite": True, "timeout": "0s", "hash_policy": by_source}
         )
 
     def test_normalization(self) -> None:

@@ -14,6 +14,7 @@ from txconsul.records.config_entry.api_gateway_routes import (
     HTTPMatch,
     HTTPPathMatch,
     HTTPQueryMatch,
+    HTTPRouteConfigEntry,
     RetryFilter,
     TimeoutFilter,
     URLRewrite,
@@ -97,6 +98,16 @@ def router_destination(rule: HTTPFilters, service: HTTPFilters) -> ServiceRouteD
     retries = service.retry_filter or rule.retry_filter or RetryFilter()
     rewrite = service.url_rewrite or rule.url_rewrite or URLRewrite()
     return _destination(timeouts, retries, prefix_rewrite=rewrite.path)
+
+
+def retried_services(route: HTTPRouteConfigEntry) -> set[str]:
+    """Return the names of the services to which a C{RetryFilter} applies."""
+    return {
+        service.name
+        for rule in route.rules or ()
+        for service in rule.services or ()
+        if service.filters.retry_filter or rule.filters.retry_filter
+    }
 
 
 def header_modifiers(filters: Sequence[HTTPHeaderFilter] | None) -> list[HTTPHeaderModifiers]:

@@ -193,6 +193,8 @@ class TransparentProxyTests(NodeTestCase):
         self.assert_reaches(web.to(OTHER, 8000), "news", host="localhost:8000")
         self.assertEqual(responder(web.to(OTHER, 8000), "localhost", path="/secret"), 403)
         self.assertEqual(responder(web.to(OTHER, 8000), "other.example"), "outside")
+        cluster.write(Kind="service-resolver", Name="news", RequestTimeout="77s")
+        web.envoy.wait_for_config('"timeout": "77s"')
 
         cluster.intend("web", "legacy")
         for port in 80, 443, 8000:

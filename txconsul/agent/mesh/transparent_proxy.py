@@ -13,7 +13,8 @@ from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.endpoints.mesh import gateways, implicit_upstreams
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import MeshGatewayConfig, Upstream
-from txconsul.records.config_entry.resolver import ServiceResolverSubset
+from txconsul.records.config_entry.base import HTTP_LIKE
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.mesh.intentions import ANY
@@ -97,10 +98,12 @@ def _destination(queries: Queries, name: str, configured: Upstream | None) -> Ex
     nodes = queries.read(f"the gateways of {name}", gateways.service_gateways, linked)
     if defaults is None or defaults.destination is None:
         return None
+    resolver = config_entry(queries, ServiceResolverConfigEntry, name) if defaults.protocol in HTTP_LIKE else None
     return ExternalDestination(
         name=name,
         config=defaults.destination,
         protocol=defaults.protocol or "tcp",
         settings=upstream_settings(None if configured is None else configured.config),
         gateways=Instances(nodes=nodes or ()),
+        request_timeout=0 if resolver is None else resolver.request_timeout,
     )

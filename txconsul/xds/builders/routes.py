@@ -33,6 +33,8 @@ _WHOLE = 10_000
 ANY_PATH: Message = {"prefix": "/"}
 #: The timeout of routes behind the caller's proxy. Envoy's default would end requests before the caller's timeout.
 NO_TIMEOUT = duration(0)
+#: Envoy's action for a header that replaces all with its name.
+SET_HEADER = "OVERWRITE_IF_EXISTS_OR_ADD"
 #: How often Envoy chooses again if a retry would go to an instance that has been tried. Then it takes that one.
 _HOST_CHOICES = 10
 #: Envoy's default limit of the requests to a cluster.
@@ -187,11 +189,15 @@ def destination_options(destination: ServiceRouteDestination) -> Message:
     return fields
 
 
-def retry_limits(chain: CompiledDiscoveryChain, limits: dict[str, int]) -> dict[str, int]:
-    """Return the threshold that lets all requests of a router be retried at once, not three; none without retries."""
+def retry_limits(chain: CompiledDiscoveryChain, limits: dict[str, int], *, is_retried: bool) -> dict[str, int]:
+    """
+    Return the threshold that lets all requests be retried at once, not three; none without retries.
+
+    @param is_retried: whether a gateway's rule has retries, whatever the chain's router has.
+    """
     routes = (chain.nodes or {})[chain.start_node].routes or ()
     destinations = filter(None, [route.definition.destination for route in routes if route.definition])
-    has_retries = any("retry_policy" in destination_options(destination) for destination in destinations)
+    has_retries = is_retried or any("retry_policy" in destination_options(one) for one in destinations)
     return {"max_retries": limits.get("max_requests", _REQUESTS_MAX)} if has_retries else {}
 
 
@@ -201,7 +207,7 @@ def header_fields(request: HTTPHeaderModifiers | None, response: HTTPHeaderModif
     for what, changes in (("request", request), ("response", response)):
         if changes is None:
             continue
-        candidates = {"APPEND_IF_EXISTS_OR_ADD": changes.add, "OVERWRITE_IF_EXISTS_OR_ADD": changes.set}
+        candidates = {"APPEND_IF_EXISTS_OR_ADD": changes.add, SET_HEADER: changes.set}
         fields[f"{what}_headers_to_add"] = [
             {"header": {"key": key, "value": value}, "append_action": action}
             for action, headers in candidates.items()

@@ -193,8 +193,12 @@ def missing_gateways(upstream: ResolvedUpstream) -> Iterator[str]:
 # ---- to resources ----
 
 
-def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None]:
-    """Add a cluster for each resolver; with failover targets, an aggregate cluster and its members."""
+def add_upstream_clusters(out: Output, upstream: ResolvedUpstream, is_retried: bool = False) -> Steps[None]:
+    """
+    Add a cluster for each resolver; with failover targets, an aggregate cluster and its members.
+
+    @param is_retried: see L{retry_limits}.
+    """
     routing, settings = upstream.routing, upstream.settings
     for problem in settings.problems:
         out.problem(f"upstream {routing.name}: {problem}")
@@ -208,7 +212,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
         out.unreachable(f"upstream {routing.name}: {upstream.unreachable}")
     for problem in missing_gateways(upstream):
         out.unreachable(problem)
-    retries = retry_limits(routing.chain, settings.limits)
+    retries = retry_limits(routing.chain, settings.limits, is_retried=is_retried)
     for node in (routing.chain.nodes or {}).values():
         resolver = node.resolver
         if resolver is None:

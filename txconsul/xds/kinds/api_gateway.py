@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from txconsul.connect.api_gateway_rules import retried_services
 from txconsul.connect.api_gateways import port_conflict, route_services
 from txconsul.connect.envoy_validation import certificate_problem
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
@@ -67,9 +68,14 @@ class APIGateway(ConfigSnapshot, frozen=True):
         if self.gateway_leaf is not None:
             add_leaf(out, self.gateway_leaf, GATEWAY_LEAF)
         add_roots(out, self.proxy.roots)
+        retried: set[str] = set()
+        for route in (route for port in self.ports for route in port.routes):
+            if isinstance(route, HTTPRouteConfigEntry):
+                yield
+                retried.update(retried_services(route))
         for name, upstream in self.upstreams.items():
             yield
-            yield from out.part_in_steps(add_upstream_clusters, f"service {name}", upstream)
+            yield from out.part_in_steps(add_upstream_clusters, f"service {name}", upstream, name in retried)
         problems = {}
         for reference, certificate in self.certificates.items():
             yield

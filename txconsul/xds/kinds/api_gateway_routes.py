@@ -34,6 +34,7 @@ from txconsul.steps import Steps
 from txconsul.xds.builders.host_names import assign_domains
 from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import (
+    SET_HEADER,
     UpstreamRouting,
     add_route_configuration,
     chain_routes,
@@ -211,7 +212,7 @@ def _nested_headers(outer: Message, inner: Message) -> Message:
 
 
 def _in_order(direction: str, steps: Iterable[Message]) -> Message:
-    """Join header fields. Envoy removes headers first, so those that a later step removes are not added."""
+    """Join header fields. Envoy removes, sets and then appends, so what a later change would undo is left out."""
     to_add, to_remove = f"{direction}_headers_to_add", f"{direction}_headers_to_remove"
     added: list[Message] = []
     removed: list[str] = []
@@ -220,6 +221,9 @@ def _in_order(direction: str, steps: Iterable[Message]) -> Message:
             added = [header for header in added if header["header"]["key"].lower() not in names]
         added += step.get(to_add, ())
         removed += step.get(to_remove, ())
+    keys = [(header["header"]["key"].lower(), header["append_action"] == SET_HEADER) for header in added]
+    last_set = {name: at for at, (name, is_set) in enumerate(keys) if is_set}
+    added = [added[at] for at, (name, is_set) in enumerate(keys) if is_set or at > last_set.get(name, -1)]
     check_header_count(added)
     return {to_add: added, to_remove: removed}
 

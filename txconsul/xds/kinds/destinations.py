@@ -48,13 +48,19 @@ _LOOKUP_SECONDS = 10
 
 
 class ExternalDestination(Record, frozen=True):
-    """A destination as a sidecar knows it. @ivar gateways: the terminating gateways that are linked to it."""
+    """
+    A destination as a sidecar knows it.
+
+    @ivar gateways: the terminating gateways that are linked to it.
+    @ivar request_timeout: that of its resolver, in ns; 0 for Envoy's default.
+    """
 
     name: str
     config: DestinationConfig
     protocol: str
     settings: UpstreamSettings
     gateways: Instances
+    request_timeout: int = 0
 
 
 class Egress(NamedTuple):
@@ -69,6 +75,7 @@ class Egress(NamedTuple):
     cluster: str
     destination: str
     protocol: str
+    request_timeout: int
 
 
 def _cluster_name(out: Output, destination: str, host: str) -> str:
@@ -139,7 +146,7 @@ def add_destination_clusters(out: Output, destination: ExternalDestination) -> S
         )
         yield from add_cluster_with_instances(out, cluster, destination.gateways)
         dialed = canonical_ip(host) or host.lower().removesuffix(".")
-        egresses.append(Egress(port, dialed, name, destination.name, destination.protocol))
+        egresses.append(Egress(port, dialed, name, destination.name, destination.protocol, destination.request_timeout))
         yield
     return egresses
 
@@ -196,7 +203,8 @@ def _http_chain(out: Output, port: int, egresses: Sequence[Egress], passthrough:
     virtual_hosts = []
     for egress in egresses:
         host = f"[{egress.host}]" if ":" in egress.host else egress.host
-        routes = [{"match": ANY_PATH, "route": {"cluster": egress.cluster}}]
+        timeout = duration(egress.request_timeout) if egress.request_timeout else None
+        routes = [{"match": ANY_PATH, "route": {"cluster": egress.cluster, "timeout": timeout}}]
         virtual_hosts.append({"name": egress.cluster, "domains": [host, f"{host}:{port}"], "routes": routes})
     if passthrough:
         route = {"match": ANY_PATH, "route": {"cluster": passthrough, "timeout": NO_TIMEOUT}}

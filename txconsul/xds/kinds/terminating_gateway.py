@@ -37,7 +37,7 @@ from txconsul.xds.builders.routes import (
 )
 from txconsul.xds.builders.secrets import add_leaf, add_roots, linked_leaf_name
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.envoy_protobuf import Message, duration, prebuilt, typed
+from txconsul.xds.envoy_protobuf import Message, prebuilt, typed
 from txconsul.xds.kinds.bind_addresses import gateway_addresses
 from txconsul.xds.kinds.destinations import external_clusters
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
@@ -177,7 +177,7 @@ def _filter_chain(
         action = {
             "cluster": name,
             "auto_host_rewrite": link.auto_host_rewrite or None,
-            "timeout": duration(resolver.request_timeout) if resolver.request_timeout else NO_TIMEOUT,
+            "timeout": NO_TIMEOUT,
             **hash_policy_fields(resolver.load_balancer),
         }
         add_route_configuration(out, name, [any_host(name, [{"match": ANY_PATH, "route": action}])])
