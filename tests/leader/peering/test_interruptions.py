@@ -40,6 +40,16 @@ class InterruptionTests(SynchronousTestCase):
             self.assertEqual(self.two.ask("POST", "/v1/peering/establish", self.request).status, 500)
             self.assertEqual(peerings.by_name("one"), before)
 
+    def test_failingAtNewLeader(self):
+        """A lost connection is shown as such on both sides, also by leaders that have never had it."""
+        self.cluster.until(self.imported, 10)
+        self.cluster.part([self.one.name], [self.two.name])
+        for server in self.cluster.servers:
+            server.kill()
+        self.cluster.start()
+        states = [server.ask("GET", "/v1/peerings").json()[0]["State"] for server in self.cluster.servers]
+        self.assertEqual(states, ["FAILING", "FAILING"])
+
     def test_lastGateway(self):
         """The peer learns that the last mesh gateway has gone while there was no stream."""
         self.one.ask("PUT", "/v1/agent/service/register", {"Kind": "mesh-gateway", "Name": "mesh", "Port": 8443})

@@ -162,8 +162,13 @@ class Peers(StateWatcher):
         if link is None or not peering.is_active:
             return replace(peering, stream_status=StreamStatus())
         is_usable = link.exchange is not None and link.exchange.is_usable
-        state = ACTIVE if is_usable else FAILING if link.error else peering.state
+        is_lost = bool(link.error) or self._has_had_stream(peering)
+        state = ACTIVE if is_usable else FAILING if is_lost else peering.state
         return replace(peering, state=state, stream_status=link.status)
+
+    def _has_had_stream(self, peering: Peering) -> bool:
+        """Return whether this or an earlier leader has received the peer's trust bundle."""
+        return self._store.peerings.trust_bundle(peering.name) is not None
 
     def is_connected(self, peering: Peering) -> bool:
         """Whether there is a stream with this peer."""
@@ -172,7 +177,7 @@ class Peers(StateWatcher):
 
     def disconnected(self) -> int:
         """The number of peers that have had a stream, and have none now."""
-        used = [one for one in self._store.peerings.all() if self._store.peerings.trust_bundle(one.name) is not None]
+        used = [one for one in self._store.peerings.all() if self._has_had_stream(one)]
         return sum(peering.is_active and not self.is_connected(peering) for peering in used)
 
     # ---- outgoing calls ----
