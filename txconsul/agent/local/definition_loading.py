@@ -213,24 +213,26 @@ class DefinitionLoader:
         if id in self._table.checks:  # a file defines it now
             self._files.forget_check(id)
             return
-        if id and (not service_id or service_id in self._table.services):
-            check = msgspec.structs.replace(
-                persisted.check, node=self._table.node, status=CRITICAL, create_index=0, modify_index=0
+        if not id or (service_id and service_id not in self._table.services):
+            self._files.forget_check(id)
+            self._files.forget_state(id)
+            return
+        check = msgspec.structs.replace(
+            persisted.check, node=self._table.node, status=CRITICAL, create_index=0, modify_index=0
+        )
+        registered = RegisteredCheck(
+            check, persisted.chk_type, persisted.token, configured=False, stored_token=persisted.default_token
+        )
+        try:
+            if persisted.chk_type is not None:
+                self._running.validate(persisted.chk_type, configured=False)
+            self._table.put_check(registered)
+        except TxconsulError as error:  # without the check, its service would always pass
+            self._log.error(
+                "Cannot run a stored check. It is critical until you replace or deregister it, or restart the agent"
+                " without this error: check={id}: {error}",
+                id=id,
+                error=error,
             )
-            try:
-                if persisted.chk_type is not None:
-                    self._running.validate(persisted.chk_type, configured=False)
-                self._table.put_check(
-                    RegisteredCheck(
-                        check,
-                        persisted.chk_type,
-                        persisted.token,
-                        configured=False,
-                        stored_token=persisted.default_token,
-                    )
-                )
-                return
-            except TxconsulError as error:
-                self._log.warn("Cannot restore a check check={id}: {error}", id=id, error=error)
-        self._files.forget_check(id)
-        self._files.forget_state(id)
+            registered.obstacle = f"The agent cannot run this check: {error}"
+            self._table.put_check(registered)

@@ -48,13 +48,18 @@ class RegisteredService(msgspec.Struct, eq=False):
 
 
 class RegisteredCheck(msgspec.Struct, eq=False):
-    """A check as it was registered. C{definition} is None for maintenance mode."""
+    """
+    A check as it was registered. C{definition} is None for maintenance mode.
+
+    @ivar obstacle: why the agent cannot run this stored check since its restart. The check is critical then.
+    """
 
     check: HealthCheck
     definition: CheckType | None
     token: str
     configured: bool
     stored_token: str = ""
+    obstacle: str = ""
 
 
 class Versions(NamedTuple):
@@ -285,7 +290,7 @@ class RegistrationTable:
             yield
         for id in [*self.checks]:
             check = self.checks.get(id)
-            if check is not None and not check.token and check.definition is not None and check.definition.alias_node:
+            if check and not check.token and not check.obstacle and check.definition and check.definition.alias_node:
                 self._running.start(check.check, check.definition, self._tokens_of(check))
             yield
 
@@ -439,7 +444,9 @@ class RegistrationTable:
             check = msgspec.structs.replace(check, service_name=owner.service, service_tags=owner.tags)
             if check.name and definition is not None and not definition.name:
                 check = msgspec.structs.replace(check, name=_default_check_name(owner))
-        if definition is None:
+        if registered.obstacle:
+            check = msgspec.structs.replace(check, status=CRITICAL, output=registered.obstacle)
+        if definition is None or registered.obstacle:
             self._running.stop(id)
             self._local.add_check(check, registered.token, registered.configured, registered.stored_token)
             return check

@@ -1,0 +1,85 @@
+"""A stored check that a restarted agent cannot run stays critical, and stays stored."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.logger import capturedLogs, formatEvent
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.local_agent import LocalAgent
+from txconsul.agent.local.running_checks import CheckLimits
+from txconsul.configuration.definitions.conversion import from_configuration
+from txconsul.records.catalog.services import ServiceDefinition
+from txconsul.records.health import CRITICAL, PASSING
+
+REAPED = {"deregister_critical_service_after": "1m"}
+SCRIPT = {"id": "c", "args": ["true"], "interval": "1s", "status": PASSING, **REAPED}
+
+
+class DisabledScriptTests(SynchronousTestCase):
+    """The API has registered a script check, and the agent has restarted without C{enable_script_checks}."""
+
+    def setUp(self) -> None:
+        self.directory = self.mktemp()
+        self.start(scripts=True)
+        self.register("web", SCRIPT)
+        self.register("alias", {"id": "alias", "alias_service": "web", **REAPED})
+        self.own.stopService()
+        self.events = self.enterContext(capturedLogs())
+        self.start(scripts=False)
+
+    def start(self, scripts: bool) -> None:
+        """Start an agent in the data directory."""
+        self.agent = LocalAgent(self.directory, limits=CheckLimits(scripts_local=True, scripts_remote=scripts))
+        self.own = self.agent.registrations
+        self.own.loader.load((), ())
+        self.own.startService()
+        self.addCleanup(self.own.stopService)
+
+    def register(self, name: str, check: dict[str, Any]) -> None:
+        """Register a service by the API."""
+        self.own.register_service(from_configuration(ServiceDefinition, {"name": name, "check": check}), "", False)
+
+    def test_critical(self) -> None:
+        """The check is critical, and its output has the cause."""
+        self.agent.clock.pump([1] * 15)
+        check = self.own.checks()["c"]
+        self.assertEqual((check.status, "enable_script_checks" in check.output), (CRITICAL, True))
+
+    def test_logged(self) -> None:
+        """The log names the check and the cause."""
+        [line] = [line for line in map(formatEvent, self.events) if "check=c:" in line]
+        self.assertIn("enable_script_checks", line)
+
+    def test_notRun(self) -> None:
+        """Its program is not run, also after a change of its service."""
+        self.own.register_service(ServiceDefinition(name="web", tags=("new",)), "", False)
+        self.agent.clock.pump([1] * 15)
+        self.assertEqual(self.agent.programs.started, [])
+
+    def test_notDeregistered(self) -> None:
+        """It has not failed, so neither it nor its alias deregisters a service."""
+        self.agent.clock.pump([30] * 6)
+        self.assertEqual(sorted(self.own.services()), ["alias", "web"])
+
+    def test_enabledAgain(self) -> None:
+        """It runs again after a restart with scripts."""
+        self.own.stopService()
+        self.start(scripts=True)
+        self.agent.clock.advance(1)
+        self.agent.programs.started[-1].ended.callback(0)
+        self.assertEqual(self.own.checks()["c"].status, PASSING)
+
+    def test_replaced(self) -> None:
+        """A new check with its ID takes its place."""
+        self.register("web", {"id": "c", "ttl": "10s"})
+        self.own.update_check("c", PASSING, "")
+        self.assertEqual(self.own.checks()["c"].status, PASSING)
+
+    def test_deregistered(self) -> None:
+        """A deregistration lasts."""
+        self.own.deregister_check("c")
+        self.own.stopService()
+        self.start(scripts=False)
+        self.assertNotIn("c", self.own.checks())
