@@ -322,6 +322,15 @@ class ReconcileTests(SynchronousTestCase):
         assert meta is not None
         self.assertEqual((meta["grpc_tls_port"], meta["serf_protocol_max"], meta["version"]), ("8503", "5", "1.21.4"))
 
+    def test_serverChangesPorts(self) -> None:
+        """The service C{consul} follows each port of a server, also if only that one has changed."""
+        for tag in "port", "grpc_port", "grpc_tls_port":
+            self.setUp()
+            self.lead(server("b"))
+            self.hear(server("b", MemberStatus.ALIVE, **{tag: "9000"}))
+            service = self.served.store.tables.services.rows["b", "consul"]
+            self.assertEqual({"port": str(service.port), **(service.meta or {})}.get(tag), "9000", tag)
+
     def test_serverLeaves(self) -> None:
         """A server that left is also removed from the group."""
         self.lead(server("b"))

@@ -127,7 +127,7 @@ def _is_registered(store: Store, node: Node, request: RegisterRequest) -> bool:
     if request.service is None:
         return True
     service = store.tables.services.rows.get((node.node.lower(), SERVERS_SERVICE))
-    return service is not None and service.meta == request.service.meta
+    return service is not None and (service.port, service.meta) == (request.service.port, request.service.meta)
 
 
 def _service_of(member: Member, server: ServerParts) -> NodeService:
