@@ -85,6 +85,20 @@ class CorrectedAddressTests(DatacenterTestCase):
         self.correct(lambda address: self.settings.update(server_addresses=[address]), {"ports": {"serf_lan": 9301}})
         self.assertEqual(len(self.node_tokens()), 1)
 
+    @slow
+    def test_autoConfigReloaded(self):
+        """A reload of C{server_addresses} is enough."""
+        self.create()
+        self.settings["server_addresses"] = [OLD]
+        self.start()
+        self.server.kill(silent=True)
+        self.server.start(NEW)
+        self.cluster.advance(60)
+        self.settings["server_addresses"] = [NEW]
+        self.cluster.result(self.client.agent.reloading.reload())
+        self.cluster.advance(10)
+        self.assert_registers()
+
     def test_wan(self):
         with MemoryCluster(datacenters=("dc1", "dc2")) as cluster:
             primary, secondary = cluster.servers

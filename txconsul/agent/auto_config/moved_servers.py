@@ -27,42 +27,53 @@ RESPONDED_SECONDS = 600.0
 
 
 class MovedServers:
-    """@ivar sources: for the search for servers."""
+    """Provides the addresses for the search for servers."""
 
     def __init__(
         self,
-        configuration: AgentConfiguration,
-        configured: list[AddressSource],
+        current: Callable[[], AgentConfiguration],
+        source_of: Callable[[str], AddressSource],
         ask: Callable[[str], Awaitable[list[str]]],
         clock: IReactorTime,
     ) -> None:
         """
-        @param configured: return the RPC addresses of the configured servers.
+        @param current: returns the configuration after reloads.
+        @param source_of: makes the source of the RPC addresses for an entry of C{server_addresses}.
         @param ask: asks the server at an RPC address for the gossip addresses of all servers.
         """
-        self._own_port = configuration.serf_lan_bind.port
-        self._stored = configuration.retry_join
+        self._current = current
+        self._source_of = source_of
+        self._own_port = current().serf_lan_bind.port
+        self._stored = current().retry_join
         self._ask = ask
         self._clock = clock
-        self._found: dict[AddressSource, Sequence[HostPort]] = {}
+        self._found: dict[str, Sequence[HostPort]] = {}
         self._received: list[HostPort] = []
-        self.sources: list[AddressSource] = [partial(self._at_usual_ports, source) for source in configured]
-        self.sources.append(self._by_request)
+        self._entries: tuple[str, ...] = ()
+        self._sources: list[AddressSource] = []
         self._request_at = clock.seconds() + REQUEST_SECONDS
 
-    async def _at_usual_ports(self, source: AddressSource) -> list[HostPort]:
+    def sources(self) -> list[AddressSource]:
+        """Return the sources for the present C{server_addresses}."""
+        if (entries := self._current().auto_config.server_addresses) != self._entries:
+            self._entries, self._found, self._received = entries, {}, []
+            self._sources = [partial(self._at_usual_ports, entry, self._source_of(entry)) for entry in entries]
+            self._request_at = min(self._request_at, self._clock.seconds() + REQUEST_SECONDS)
+        return [*self._sources, self._by_request]
+
+    async def _at_usual_ports(self, entry: str, source: AddressSource) -> list[HostPort]:
         """Return the configured hosts with the ports of the stored addresses. This needs no valid intro token."""
-        found = self._found[source] = await source() or self._found.get(source, ())
+        found = self._found[entry] = await source() or self._found.get(entry, ())
         ports = {self._own_port}
-        for entry in self._stored:
+        for stored in self._stored:
             with suppress(TxconsulError):
-                ports.add(parse(entry, self._own_port).port)
+                ports.add(parse(stored, self._own_port).port)
         return [(host, port) for host, _ in found for port in sorted(ports)]
 
     async def _by_request(self) -> list[HostPort]:
         """Return the addresses that a configured server has named."""
         if self._clock.seconds() >= self._request_at:
-            for address in [join_address(*one) for found in self._found.values() for one in found]:
+            for address in [join_address(*one) for entry in self._entries for one in self._found.get(entry, ())]:
                 with suppress(TxconsulError):
                     parsed = [parse(entry, self._own_port) for entry in await self._ask(address)]
                     self._received = [(one.host, one.port) for one in parsed]

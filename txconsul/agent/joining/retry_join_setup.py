@@ -20,7 +20,7 @@ from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.joining.discovery import Discovery
 from txconsul.agent.joining.entry_lookups import EntryLookups
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
-from txconsul.agent.joining.server_search import AddressSource, ServerSearch, entry_source
+from txconsul.agent.joining.server_search import AddressSources, ServerSearch, entry_source
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server_contact import ServerContact
@@ -54,7 +54,7 @@ def configured_joins(
     warnings: AgentWarnings,
     exhausted: Callable[[Failure], object],
     contact: ServerContact,
-    more_sources: Iterable[AddressSource],
+    more_sources: Iterable[AddressSources],
     rng: Random,
 ) -> ReportingMultiService:
     """
@@ -120,13 +120,10 @@ def configured_joins(
 
     pools.listen(on_event)
     entries = configuration.retry_join if configuration.retry_interval <= SEARCH_INTERVAL_MAX else ()
-    sources = [
-        *(entry_source(entry, configuration.serf_lan_bind.port, network, find) for entry in entries),
-        *more_sources,
-    ]
+    sources = [entry_source(entry, configuration.serf_lan_bind.port, network, find) for entry in entries]
     search = ServerSearch(
         pools,
-        sources,
+        lambda: [*sources, *(source for more in more_sources for source in more())],
         lambda: contact.is_lost or not has_leader(),
         leads,
         has_cluster,

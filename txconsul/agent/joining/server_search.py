@@ -50,6 +50,8 @@ WARNING_SECONDS = 15.0
 HostPort = tuple[str, int]
 #: Returns addresses at which servers may gossip. It may raise L{TxconsulError}.
 AddressSource = Callable[[], Awaitable[Sequence[HostPort]]]
+#: Returns the present sources, which a reload may change.
+AddressSources = Callable[[], Sequence[AddressSource]]
 
 _log = Logger("txconsul.agent.joining")
 
@@ -69,7 +71,7 @@ class ServerSearch(Service):
     def __init__(
         self,
         pools: Pools,
-        sources: Sequence[AddressSource],
+        sources: AddressSources,
         has_no_leader: Callable[[], bool],
         leads: Callable[[], bool],
         has_cluster: Callable[[], bool],
@@ -184,7 +186,7 @@ class ServerSearch(Service):
             self._join(_host_ports(one for one in self._pools.own_cluster.last_servers() if one not in failed))
             self._join(_host_ports(one.address for one in gone if server_of(one) is None))
             self._join(_host_ports(awaited), is_configured=True)
-        for source in self._sources if (self._has_no_leader() if self._has_cluster() else is_alone) else ():
+        for source in self._sources() if (self._has_no_leader() if self._has_cluster() else is_alone) else ():
             if source not in self._asking:
                 asking = self._asking[source] = in_background(self._ask(source), _log, "A search for servers failed")
                 asking.addCallback(self._on_asked, source)
@@ -202,7 +204,7 @@ class ServerSearch(Service):
             _log.warn(
                 "This client agent has no server, so requests for the cluster fail. {advice}",
                 advice="Check that the servers run, and that this agent reaches their gossip port"
-                if servers or self._sources
+                if servers or self._sources()
                 else "Check that -retry-join names an agent of the cluster. To run a server here instead, add -server",
             )
 

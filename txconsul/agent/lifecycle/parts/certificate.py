@@ -84,9 +84,13 @@ def add_certificate(
         )
         cluster.pools.when_open().addCallback(lambda _: received.follow_key(cluster.pools.lan.adopt_key))
         find = Discovery(basic.network, local.check_environment.start, configuration.plugins).find
-        entries, port = configuration.auto_config.server_addresses, configuration.ports.server
-        configured = [entry_source(entry, port, basic.network, find) for entry in entries]
-        cluster.join_sources += MovedServers(configuration, configured, request.gossip_addresses, basic.clock).sources
+        moved = MovedServers(
+            lambda: reloading.current,
+            lambda entry: entry_source(entry, configuration.ports.server, basic.network, find),
+            request.gossip_addresses,
+            basic.clock,
+        )
+        cluster.join_sources.append(moved.sources)
     cache = with_token(requests.cache, lambda: tokens.agent, configuration.acl)
     certificate: AutomaticCertificate = AutomaticCertificate(
         configuration,

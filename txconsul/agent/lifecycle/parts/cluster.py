@@ -8,7 +8,7 @@ from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.doctor.acl_comparison import ServersWithACLs
 from txconsul.agent.doctor.primary_comparison import PrimaryComparison
-from txconsul.agent.joining.server_search import AddressSource
+from txconsul.agent.joining.server_search import AddressSources
 from txconsul.agent.lifecycle.parts.basic import BasicParts
 from txconsul.agent.links import Links, has_wan_link, make_links
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
@@ -42,7 +42,7 @@ class ClusterParts:
         configuration, environment, stores = basic.configuration, basic.environment, basic.stores
         self._basic = basic
         self._federation: GatewayFederation | None = None
-        self.join_sources: list[AddressSource] = []
+        self.join_sources: list[AddressSources] = []
         self.tls = _make_tls(basic)
         credentials = None if basic.secured is None else basic.secured.credentials
         wan_servers = WANServers()

@@ -68,7 +68,7 @@ class SecuredParts:
         cluster.dialer.on_tls_error = self.renewal.on_tls_error
         assert isinstance(cluster.tls, SecuredTLS)
         OpenConnections(secured, cluster.tls, basic.clock, self._is_recorded).setServiceParent(basic.parent)
-        cluster.join_sources.append(self.renewal.gossip_addresses)
+        cluster.join_sources.append(lambda: [self.renewal.gossip_addresses])
         self.presence = PresenceSender(secured, cluster.routing, basic.clock, basic.environment.fork_random())
         self.presence.setServiceParent(basic.parent)
         if basic.configuration.server:
