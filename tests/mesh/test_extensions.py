@@ -71,7 +71,7 @@ class ExtensionTests(ExtensionTestCase):
         self.assertEventually(lambda: upstream.get().json()["headers"].get("x-order"), "all,own")
 
     def test_apiGateway(self) -> None:
-        """Of the scripts in C{proxy-defaults}, a gateway runs only those for its kind."""
+        """Of the scripts in C{proxy-defaults}, a gateway runs only those for its kind. An invalid one closes it."""
         self.cluster.service("db", "http")
         self.cluster.allow("edge", "db")
         gateway = self.cluster.gateway("api-gateway", "edge", envoy=False)
@@ -82,8 +82,13 @@ class ExtensionTests(ExtensionTestCase):
         self.cluster.write(Kind="http-route", Name="db", Parents=[{"Name": "edge"}], Rules=[rule])
         scripts = [script("sidecar"), script("gateway", "api-gateway")]
         self.cluster.write(Kind="proxy-defaults", Name="global", EnvoyExtensions=scripts)
-        gateway.start_envoy()
+        gateway.start_envoy(may_reject=["script load error"])
         self.assertEventually(lambda: entrance.get().json()["headers"].get("x-order"), "gateway")
+
+        self.cluster.write(Kind="proxy-defaults", Name="global", EnvoyExtensions=[script('"', "api-gateway")])
+        self.assertEventually(lambda: entrance.send(b"GET / HTTP/1.1\r\nHost: db\r\n\r\n"), b"")
+        self.cluster.write(Kind="proxy-defaults", Name="global", EnvoyExtensions=[script("valid", "api-gateway")])
+        self.assertEventually(lambda: entrance.get().json()["headers"].get("x-order"), "valid")
 
     def test_authorizationAndLogs(self) -> None:
         """An HTTP service on the same machine decides, and nothing passes without it. A collector gets the log."""

@@ -17,7 +17,6 @@ from txconsul.connect.envoy_validation import access_logs_problem
 from txconsul.records.catalog.services import AccessLogsConfig
 from txconsul.xds.bootstrap.access_log import DEFAULT_FORMAT
 from txconsul.xds.envoy_protobuf import (
-    LISTENER,
     Message,
     Prebuilt,
     declare,
@@ -26,7 +25,7 @@ from txconsul.xds.envoy_protobuf import (
     split_fields,
     typed,
 )
-from txconsul.xds.resource import Resource, resource_content, wrap_resource
+from txconsul.xds.resource import Resource, resource_content
 
 declare("""
 Listener: 22 access_log AccessLog*
@@ -94,7 +93,7 @@ def without_access_logs(listener: Resource) -> Resource | None:
     remaining = _remove_logs(content, _PATH_TO_FILTERS)
     if remaining == content:
         return None
-    return wrap_resource(LISTENER, listener.name, remaining, listener.needs, authorizes=listener.authorizes)
+    return listener.with_content(remaining)
 
 
 def _remove_logs(message: bytes, path: tuple[tuple[int, ...], ...]) -> bytes:

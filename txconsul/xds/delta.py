@@ -13,7 +13,8 @@ Envoy may reject a whole response if one resource is invalid. Then its resources
 invalid one is alone. That one is sent again with the next configuration, or when Envoy subscribes to it.
 
 Listeners that apply intentions must never be out of date. Their changes, and the routes that these need, do not wait
-for clusters. If Envoy rejects one, it would keep the earlier version, so the listener is removed.
+for clusters. If Envoy rejects one, it would keep the earlier version, so the listener is removed. So is one with
+an extension that can refuse traffic.
 
 A rejected listener with access logs is first sent without them, since their file or format may be the cause. JWT
 providers and headers that Envoy rejects are replaced: see L{txconsul.xds.rejected_values}.
@@ -181,7 +182,7 @@ class Deltas:
         #: By type and name: the searches for rejected values, and the last accepted resources with such values.
         self._searches: dict[tuple[str, str], ValueSearch] = {}
         self._accepted: dict[tuple[str, str], bytes] = {}
-        #: The listeners with intentions that were removed after a rejection.
+        #: The listeners that were removed after a rejection.
         self._closed: set[str] = set()
 
     def change(self, resources: Resources) -> bool:
@@ -304,7 +305,7 @@ class Deltas:
                 continue  # it has changed meanwhile
             if present is not None and self._replace(present, reason):
                 continue
-            if present is not None and present.authorizes:
+            if present is not None and (present.authorizes or present.is_restricted):
                 self._closed.add(name)
                 self._there[url] = {other: kept for other, kept in self._there[url].items() if other != name}
             else:

@@ -90,7 +90,10 @@ class Output:
         try:
             changed = message if extensions is None else extensions.apply(self, type_url, message, authorizes)
             if changed is not None:
-                self._resources.append(encode_resource(type_url, changed, authorizes=authorizes))
+                resource = encode_resource(type_url, changed, authorizes=authorizes)
+                if type_url == LISTENER and changed is not message and extensions and extensions.restrict_outbound:
+                    resource = resource._replace(is_restricted=True)
+                self._resources.append(resource)
         except Exception as error:
             name = message.get("name") or message.get("cluster_name", "")
             if type_url == LISTENER:

@@ -17,7 +17,7 @@ from typing import NamedTuple, TypeAlias
 
 from txconsul.xds.builders.jwt_requirements import payload_key
 from txconsul.xds.envoy_protobuf import LISTENER, ROUTE, delimited, split_fields
-from txconsul.xds.resource import Resource, resource_content, wrap_resource
+from txconsul.xds.resource import Resource, resource_content
 
 #: The numbers of the fields that lead to values, each with the rest of the path. The key for the content of an
 #: C{Any} is the end of its type.
@@ -186,7 +186,7 @@ class ValueSearch:
         if not withheld:
             return original
         content = b"".join([self._without(field, withheld.intersection(self._values[field])) for field in self._fields])
-        return wrap_resource(original.type_url, original.name, content, original.needs, authorizes=original.authorizes)
+        return original.with_content(content)
 
     def problems(self) -> list[str]:
         """Return a sentence for each rejected value. It has names, but no content."""

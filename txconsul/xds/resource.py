@@ -32,6 +32,7 @@ class Resource(NamedTuple):
     @ivar needs: the names of a cluster's endpoints, or of a listener's routes.
     @ivar authorizes: whether it is a listener that applies intentions.
     @ivar members: the clusters of an aggregate cluster.
+    @ivar is_restricted: whether it is a listener whose traffic an extension can refuse.
     """
 
     type_url: str
@@ -41,6 +42,12 @@ class Resource(NamedTuple):
     needs: tuple[str, ...]
     authorizes: bool
     members: tuple[str, ...] = ()
+    is_restricted: bool = False
+
+    def with_content(self, content: bytes) -> Resource:
+        """Return the same resource with another encoded message."""
+        other = _wrap(self.type_url, self.name, content, self.needs, authorizes=self.authorizes)
+        return self._replace(version=other.version, data=other.data)
 
 
 #: By type and name.
@@ -58,12 +65,12 @@ def encode_resource(type_url: str, message: Message, *, authorizes: bool = False
     name = message["name"] if "name" in message else message["cluster_name"]
     require_resource_name(name)
     content = encode(NAMES[type_url], message)
-    resource = wrap_resource(type_url, name, content, (*_needs(type_url, message),), authorizes=authorizes)
+    resource = _wrap(type_url, name, content, (*_needs(type_url, message),), authorizes=authorizes)
     members = ((message.get("cluster_type") or {}).get("typed_config") or {}).get("clusters")
     return resource._replace(members=(*members,)) if members else resource
 
 
-def wrap_resource(type_url: str, name: str, content: bytes, needs: tuple[str, ...], *, authorizes: bool) -> Resource:
+def _wrap(type_url: str, name: str, content: bytes, needs: tuple[str, ...], *, authorizes: bool) -> Resource:
     """Make a resource of an encoded message."""
     version = hashlib.blake2b(content, digest_size=8).hexdigest()
     data = encode_message("Resource", version=version, resource=Prebuilt({"@type": type_url}, content), name=name)

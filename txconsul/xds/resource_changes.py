@@ -34,6 +34,10 @@ class Extension(Record, frozen=True):
 
     name: str
 
+    def restricts(self, direction: str) -> bool:
+        """Return whether it adds a filter that can refuse traffic in a direction."""
+        return False
+
     def change_resource(self, type_url: str, direction: str, message: Message) -> Message:
         """Return the changed resource."""
         return message
@@ -68,6 +72,11 @@ class Extensions(Record, frozen=True):
 
     ordered: tuple[Extension, ...]
     local_cluster: str = ""
+
+    @property
+    def restrict_outbound(self) -> bool:
+        """Whether any of them can refuse outbound traffic."""
+        return any(extension.restricts(OUTBOUND) for extension in self.ordered)
 
     def apply(self, log: ProblemLog, type_url: str, message: Message, authorizes: bool) -> Message | None:
         """Return the changed resource; None for a listener that stays closed."""

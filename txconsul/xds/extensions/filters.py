@@ -90,6 +90,9 @@ class AddedFilter(Extension, frozen=True):
     why_not_tcp: str = ""
     position: InsertOptions = InsertOptions()
 
+    def restricts(self, direction: str) -> bool:
+        return direction == self.direction
+
     def change_chain(self, direction: str, chain: Message) -> Message | None:
         if direction != self.direction or not chain.get("filters"):
             return chain
