@@ -130,6 +130,27 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         refused = self.failureResultOf(self.configure(self.served, "nothing"), InvalidRequest)
         self.assertEqual(str(refused.value), 'could not initialize provider: unknown CA provider "nothing"')
 
+    def lead_without_primary(self) -> None:
+        """Get an intermediate certificate, lose the primary, and start a new leader."""
+        self.authority.startService()
+        self.authority.stopService()
+        self.is_cut = True
+        self.make(3).startService()
+
+    def test_configuredWithoutPrimary(self) -> None:
+        """A leader that has never reached the primary accepts settings that keep the intermediate certificate."""
+        self.lead_without_primary()
+        self.successResultOf(self.configure(self.served, LeafCertTTL="2h"))
+        leaf = self.check_leaf()[0]
+        self.assertEqual((leaf.not_valid_after_utc - leaf.not_valid_before_utc).seconds, 7200)
+
+    def test_newKeyWithoutPrimary(self) -> None:
+        """It refuses settings that need a new intermediate certificate, and signs as before."""
+        self.lead_without_primary()
+        before = self.check_leaf()[1]
+        self.failureResultOf(self.configure(self.served, PrivateKeyBits=384), InvalidRequest)
+        self.assertEqual(self.check_leaf()[1], before)
+
     def test_signsForNobody(self) -> None:
         """Only the primary's CA signs intermediate certificates."""
         self.authority.startService()

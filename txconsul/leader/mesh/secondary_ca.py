@@ -199,9 +199,17 @@ class SecondaryAuthority(CertificateAuthority):
             raise InvalidRequest("the primary datacenter is distributing a new root. Try again when that is active")
         renew = isinstance(provider, VerifiedExternalCA) and changes_key(requested.config, present.config)
         try:
-            await self._use(requested, renew)
+            if not (self._primary_roots or renew) and active is not None and await self._keeps_signer(provider, active):
+                await self._activate(active, requested, present)  # this leader has not reached the primary yet
+            else:
+                await self._use(requested, renew)
         except TxconsulError as error:
             raise InvalidRequest(f"Error updating secondary datacenter CA config: {error}") from None
         with suppress(TxconsulError):  # the old provider may be missing or broken
             if await current_intermediate(await self._state.provider(present)) != await current_intermediate(provider):
                 await self._forget(present)
+
+    async def _keeps_signer(self, provider: ICAProvider, active: CARoot) -> bool:
+        """Return whether a provider has the intermediate certificate that signs here, which the primary has issued."""
+        pem = await current_intermediate(provider) if await self._state.signs_as_secondary() else ""
+        return bool(pem) and root_records.with_intermediate(active, pem, self._now()) == active
