@@ -16,7 +16,7 @@ from simulation.agents_tls import openssl_time
 from tests import slow
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import STRANGER
-from txconsul.errors import RemoteError
+from txconsul.errors import PeerMisbehaved, RemoteError
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.tls.client import ClientTLS
 from txconsul.rpc.dialer import Dialer, Peer
@@ -103,6 +103,18 @@ class AutoEncryptTests(Files):
         transport: Any = protocol.transport
         certificate = transport.getHandle().get_peer_certificate()
         self.assertEqual(str(certificate.get_serial_number()), self.shown())
+
+    def test_envoysWithoutCertificate(self) -> None:
+        """After a reload without C{use_auto_cert}, a handshake fails, and no traceback is logged."""
+        self.client.configuration["ports"] = {"grpc_tls": 8503}
+        self.client.configuration["tls"]["grpc"] = {"use_auto_cert": True}
+        client = self.start()
+        del client.configuration["tls"]["grpc"]
+        client.ask("PUT", "/v1/agent/reload")
+        target = DialTarget(client.address, 8503, TLSOptions(OutgoingTLS(), None, verify=False, protocols=(b"h2",)))
+        with self.assertRaises(PeerMisbehaved):
+            self.cluster.result(dial(self.cluster.client, target, Factory.forProtocol(Protocol), 5.0))
+        self.assertEqual(self.flushLoggedErrors(), [])
 
     @slow
     def test_anyServer(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -12,7 +13,7 @@ from twisted.internet.ssl import CertificateOptions
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.cluster import TLSProtocol
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
-from txconsul.net.tls.contexts import RenewableOptions, server_options, version_arguments
+from txconsul.net.tls.contexts import RenewableOptions, select_protocol, server_options, version_arguments
 
 _HTTP1, _HTTP2 = b"http/1.1", b"h2"
 _USE_HTTPS = b"Client sent an HTTP request to an HTTPS server. Begin the address with https://\n"
@@ -94,7 +95,10 @@ def _tls_options(
 ) -> CertificateOptions:
     presented = own if own.chain else issued
     if not presented.chain:
-        return CertificateOptions(**version_arguments(settings.tls_min_version))
+        options = CertificateOptions(**version_arguments(settings.tls_min_version))
+        # Twisted's own callback raises an exception for each connection that is not one of Twisted's.
+        options.getContext().set_alpn_select_callback(partial(select_protocol, protocols))
+        return options
     options = server_options(
         presented._replace(trusted=(*own.trusted, *issued.trusted)),
         verify_incoming=settings.verify_incoming,
