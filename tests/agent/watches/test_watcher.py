@@ -236,6 +236,20 @@ class WatcherTests(WatchingCase):
         self.asked[-1][1].callback(says({"a": []}, 9))
         self.assertEqual(self.changes, [])
 
+    def test_keyOfEarlierRelease(self) -> None:
+        """The cursor of a watch with a token is stored where 0.10.0 looks for it."""
+        self.handle_and_restart({**ONLY_CHANGES, "token": "t"}, {"a": []}, {**ONLY_CHANGES, "token": "t"})
+        stored = json.loads((self.directory / "watches.json").read_text())
+        self.assertEqual({key: Cursor.read(item).write() for key, item in stored.items()}, CURSORS_0_10)
+
+    def test_sameButForToken(self) -> None:
+        """Of two watches that differ only in their tokens, one keeps its running handler when the other is removed."""
+        self.watch({**SERVICES, "token": "first"}, {**SERVICES, "token": "second"})
+        self.watchers.startService()
+        self.asked[1][1].callback(says({"b": []}))
+        self.watch({**SERVICES, "token": "second"})
+        self.assertEqual((self.changes[0][1].called, len(self.asked)), (False, 2))
+
     def test_failedHandler(self) -> None:
         """A change whose handler failed is reported again after a restart, but not before."""
         self.watch(ONLY_CHANGES)

@@ -6,7 +6,7 @@ watch with C{repeat_at_start = false}.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Mapping
 from pathlib import Path
 
 from twisted.logger import Logger
@@ -15,6 +15,7 @@ from txconsul.storage.file_writer import Content, FileWriter
 from txconsul.watches.change_detection import Cursor
 
 _NAME = "watches.json"
+_WITHOUT_TOKEN = "key_without_token"
 
 
 class Cursors:
@@ -30,7 +31,10 @@ class Cursors:
     def __init__(self, directory: str | None, writer: FileWriter | None = None) -> None:
         self._writer = writer or FileWriter()
         self._path = None if directory is None else Path(directory, _NAME)
-        self._cursors = self._read()
+        self._cursors: dict[str, Cursor] = {}
+        #: The C{key_without_token} of each watch, by its key. It is empty if an earlier release has stored the cursor.
+        self._watches: dict[str, str] = {}
+        self._read()
 
     def find(self, key: str) -> Cursor:
         """Return a watch's cursor; for a new watch, an empty one."""
@@ -41,38 +45,46 @@ class Cursors:
         self._cursors[key] = cursor
         self._write()
 
-    def rename(self, former_key: str, key: str) -> None:
-        """Give a cursor another key, if it exists."""
-        if former_key in self._cursors:
-            self.keep(key, self._cursors.pop(former_key))
+    def change_watches(self, watches: Mapping[str, str]) -> dict[str, str]:
+        """
+        Delete the cursors of watches that do not exist any more, unless a new one differs only in its token.
 
-    def forget_others(self, keys: Iterable[str]) -> None:
-        """Delete the cursors of watches that do not exist any more."""
-        current = set(keys)
-        others = [key for key in self._cursors if key not in current]
-        for key in others:
-            del self._cursors[key]
-        if others:
+        @param watches: the C{key_without_token} of each watch, by its key.
+        @return: the new keys of the watches with another token, by their former ones.
+        """
+        before = self._contents()
+        removed = {key: without_token for key, without_token in self._watches.items() if key not in watches}
+        new_keys: dict[str, str] = {}
+        for key in [key for key in watches if key not in self._watches]:
+            if former := next((other for other in removed if removed[other] == watches[key]), ""):
+                del removed[former]
+                new_keys[former] = key
+        self._watches = dict(watches)
+        self._cursors = {new_keys.get(key, key): cursor for key, cursor in self._cursors.items() if key not in removed}
+        if self._contents() != before:
             self._write()
+        return new_keys
 
-    def _read(self) -> dict[str, Cursor]:
+    def _read(self) -> None:
         if self._path is None:
-            return {}
+            return
         try:
-            stored = json.loads(self._path.read_bytes())
-            return {key: Cursor.read(item) for key, item in stored.items()}
+            for key, item in json.loads(self._path.read_bytes()).items():
+                self._cursors[key], self._watches[key] = Cursor.read(item), item.get(_WITHOUT_TOKEN, "")
         except FileNotFoundError:
-            return {}
+            pass
         except (OSError, ValueError, AttributeError, RecursionError) as error:
             self._log.error(
                 "Cannot read the state of the watches, so their handlers run again: path={path}: {error}",
                 path=str(self._path),
                 error=error,
             )
-            return {}
+
+    def _contents(self) -> dict[str, dict[str, str]]:
+        return {key: one.write() | {_WITHOUT_TOKEN: self._watches.get(key, "")} for key, one in self._cursors.items()}
 
     def _write(self) -> None:
         if self._path is None:
             return
-        data = json.dumps({key: cursor.write() for key, cursor in self._cursors.items()}).encode()
+        data = json.dumps(self._contents()).encode()
         self._writer.write_unobserved({self._path: Content(data)})

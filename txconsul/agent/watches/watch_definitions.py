@@ -23,11 +23,11 @@ _REPEAT = "repeat_at_start"
 @dataclass(frozen=True)
 class ConfiguredWatch:
     """
-    @ivar key: identifies the watch by its configuration without the token, also after a restart.
+    @ivar key: identifies the watch by its configuration, also after a restart.
     @ivar program: the command, unless the plan has an HTTP handler.
     @ivar shell: C{program} is a single string for a shell.
     @ivar repeat_at_start: after a start of the agent, the handler gets data that it has had before. Never for events.
-    @ivar former_key: the key that releases up to 0.10.0 have stored, if the watch has a token.
+    @ivar key_without_token: stays the same when the watch gets another token.
     """
 
     key: str
@@ -35,7 +35,7 @@ class ConfiguredWatch:
     program: tuple[str, ...] = ()
     shell: bool = False
     repeat_at_start: bool = False
-    former_key: str = ""
+    key_without_token: str = ""
 
 
 def configured_watches(values: Iterable[Mapping[str, object]]) -> list[ConfiguredWatch]:
@@ -49,14 +49,14 @@ def configured_watches(values: Iterable[Mapping[str, object]]) -> list[Configure
     for value in values:
         # The field is no part of the key, so a watch keeps its cursor when the field is added.
         definition = {name: item for name, item in value.items() if name != _REPEAT}
-        key = _hash_definition({name: item for name, item in definition.items() if name != "token"})
+        key = _hash_definition(definition)
         while key in keys:  # an identical watch
             key += "+"
         keys.add(key)
         watch = _parse_watch(key, definition)
         repeats = _repeats_at_start(watch.plan, value.get(_REPEAT))
-        former_key = _hash_definition(definition) if "token" in definition else ""
-        watches.append(replace(watch, repeat_at_start=repeats, former_key=former_key))
+        without_token = _hash_definition({name: item for name, item in definition.items() if name != "token"})
+        watches.append(replace(watch, repeat_at_start=repeats, key_without_token=without_token))
     return watches
 
 

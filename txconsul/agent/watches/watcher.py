@@ -79,7 +79,7 @@ class Watcher:
         cancel(self._task)
 
     def change(self, watch: ConfiguredWatch) -> None:
-        """Use a definition with the same key. With another token, ask again, but let a running handler finish."""
+        """Use a new definition of this watch. With another token, ask again, but let a running handler finish."""
         before, self._watch = self._watch, watch
         if watch.plan.token != before.plan.token:
             self._progress.skip_wait()
@@ -149,9 +149,8 @@ class Watchers(Service):
     def change(self, watches: Iterable[ConfiguredWatch]) -> None:
         """Replace the watches. Those that have not changed keep running."""
         self._watches = list(watches)
-        for watch in self._watches:
-            self._cursors.rename(watch.former_key, watch.key)
-        self._cursors.forget_others(watch.key for watch in self._watches)
+        new_keys = self._cursors.change_watches({watch.key: watch.key_without_token for watch in self._watches})
+        self._watchers = {new_keys.get(key, key): watcher for key, watcher in self._watchers.items()}
         if self.running:
             self._start_and_stop()
 
