@@ -181,17 +181,25 @@ class Lookups:
         self._reader.metrics.count_failure(error, has_own_token=not self._reader.context.token)
 
     async def _read(
-        self, method: Method[Request, ReadResponse[Value]], request: Request, expression: str = ""
+        self,
+        method: Method[Request, ReadResponse[Value]],
+        request: Request,
+        expression: str = "",
+        *,
+        has_max_age: bool = True,
     ) -> Value:
         """
         The value of a read.
 
         @param expression: a filter. Such a read is not cached, since the agent would keep a blocking query for each.
+        @param has_max_age: whether C{cache_max_age} applies.
         @raise TxconsulError: see L{ICaller}.
         """
         is_cacheable, self.is_cacheable = self.is_cacheable and request.datacenter == self._settings.datacenter, False
         stale = self._settings.allow_stale
         options = QueryOptions(allow_stale=stale, filter=expression) if expression else self._reader.options
+        if not has_max_age:
+            options = msgspec.structs.replace(options, max_age=0)
         request = msgspec.structs.replace(request, options=options)
         self.reads.append((method.name, request))
         response = self._reader.read(method, request)
@@ -267,7 +275,8 @@ class Lookups:
         @param peer: the cluster peer from which the service was imported; may be empty.
         """
         request = ServiceSpecificRequest(datacenter=datacenter, service_name=service, peer_name=peer)
-        return await self._read(gateways.virtual_ip_for_service, request)
+        # Another service may get a released address at once, so it must be fetched again soon.
+        return await self._read(gateways.virtual_ip_for_service, request, has_max_age=False)
 
     async def has_datacenter(self, name: str) -> bool:
         """Whether a datacenter is known."""

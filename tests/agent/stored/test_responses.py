@@ -67,17 +67,33 @@ class UseTests(RestartingTestCase):
         self.cluster.advance(0.1)
         self.assertEqual((self.action(), self.match().headers["age"]), ("deny", "0"))
 
+    def add_proxy(self, name):
+        """Give a service a virtual address."""
+        proxy = {"Service": "proxy", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": name}}
+        ask(self.server, "PUT", "catalog/register", {"Node": "proxies", "Address": "10.9.0.2", "Service": proxy})
+
     def test_virtualAddress(self):
         """The virtual address of a service is known without servers, also after a restart."""
         self.begin()
-        proxy = {"Service": "db-proxy", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "db"}}
-        ask(self.server, "PUT", "catalog/register", {"Node": "db1", "Address": "10.9.0.2", "Service": proxy})
+        self.add_proxy("db")
         answers = [self.resolve("db.virtual")]
         self.cluster.advance(10)
         self.stop_servers()
         answers.append(self.resolve("db.virtual"))
         self.reboot()
         self.assertEqual([*answers, self.resolve("db.virtual")], [["240.0.0.1"]] * 3)
+
+    def test_virtualAddressWithMaxAge(self):
+        """A long C{cache_max_age} does not keep an address that another service has got."""
+        self.begin(dns_config={"use_cache": True, "cache_max_age": "1h"})
+        self.add_proxy("db")
+        answers = [self.resolve("db.virtual"), self.resolve("api.virtual")]
+        ask(self.server, "PUT", "catalog/deregister", {"Node": "proxies"})
+        ask(self.server, "PUT", "catalog/deregister", {"Node": "10.9.0.1"})
+        self.add_proxy("api")
+        self.cluster.advance(6)
+        answers += [self.resolve("db.virtual"), self.resolve("api.virtual")]
+        self.assertEqual(answers, [["240.0.0.1"], [], [], ["240.0.0.1"]])
 
     def test_serversFirst(self):
         """With servers, what has changed meanwhile counts from the first request."""
