@@ -161,7 +161,18 @@ class NotRunTests(ExternalTestCase):
         follower = self.stale_follower()
         for server in {*self.cluster.servers} - {follower}:
             server.kill()
+        self.cluster.advance(15)
         self.assertEqual(set(self.not_run("stale", follower)), {"near", "far"})
+
+    @slow
+    def test_staleWithSilentLeader(self):
+        """A request with C{?stale} hardly waits for a leader that has lost power."""
+        follower = self.stale_follower()
+        for server in {*self.cluster.servers} - {follower}:
+            server.kill(silent=True)
+        started = self.cluster.clock.now
+        self.not_run("stale", follower)
+        self.assertLess(self.cluster.clock.now - started, 1.5)
 
     def test_off(self):
         """Only a definition on an external node is a fault. Other programs write the status of their checks."""

@@ -6,13 +6,15 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
+from twisted.internet import defer
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
 from txconsul.door.method_registry import Rule, call_method, server
+from txconsul.door.retries import LEADER_SECONDS
 from txconsul.endpoints.acl import filters
 from txconsul.endpoints.catalog.failing import require_limit
-from txconsul.errors import InvalidRequest, Unavailable
+from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.records.catalog.external_checks import (
     EXTERNAL_NODE,
     LEASE_SECONDS,
@@ -57,8 +59,9 @@ async def not_run(server: ServerContext, request: FailingRequest, authorizer: Au
     require_limit(request.limit)
     if request.options.allow_stale and server.status.leader_known and not server.status.is_leader:
         context = Context(token=authorizer.secret, source="checks not run")
-        with suppress(Unavailable):
-            return await call_method(server.ask, not_run, replace(request, options=DEFAULT), context)
+        asking = call_method(server.ask, not_run, replace(request, options=DEFAULT), context)
+        with suppress(TxconsulError, defer.TimeoutError):  # then the list lacks what only the leader knows
+            return await asking.addTimeout(LEADER_SECONDS, server.clock)
     return await server.slices.run(checks_not_run(server, request, authorizer))
 
 
@@ -105,7 +108,7 @@ class _Reasons:
         self._has_esm, self._esm_runs = is_esm_registered(tables), is_esm_running(tables)
         #: Agents may still run the checks up to this index for the leader before.
         self._unknown_index = leader.first_index if leader.now < leader.since + LEASE_SECONDS else 0
-        self._is_leader = server.status.is_leader
+        self._status = server.status
 
     def of(self, key: Pair, node: Node, check: HealthCheck) -> tuple[str, bool]:
         """The reason, or an empty one, and whether that is a fault."""
@@ -121,9 +124,9 @@ class _Reasons:
             return f'its node has no agent, and lacks the metadata {EXTERNAL_NODE} = "true"', False
         if self._has_esm:
             return "consul-esm is registered, but all its instances are critical", True
-        if not self._is_leader:
+        if not self._status.leader_known:
             return "this server reaches no leader, which assigns the checks", True
-        if (check.create_index or node.create_index) <= self._unknown_index:
+        if not self._status.is_leader or (check.create_index or node.create_index) <= self._unknown_index:
             return "", False
         if self._assignments is None or not self._assignments.has_agents:
             return "no agent with external_checks.enabled is in contact with the leader", True
