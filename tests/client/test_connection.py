@@ -114,6 +114,18 @@ class ServerFailoverTests(ClientTestCase):
         self.others[0].ask("PUT", "/v1/kv/colour", "blue")
         self.assertEqual(self.result(following, 5).text, "blue")
 
+    def test_othersAreDown(self) -> None:
+        """A watch returns to the server without a leader if no other responds, and goes on when that has one again."""
+        following = self.waiting()
+        with self.assertNoLogs(LOG):
+            for server in self.others:
+                server.kill()
+            self.cluster.advance(11)
+            self.others[0].start()
+            self.cluster.until(self.cluster.leader)
+            self.first.ask("PUT", "/v1/kv/colour", "blue")
+            self.assertEqual(self.result(following, 5).text, "blue")
+
     def test_staleWatchStays(self) -> None:
         """A watch that needs no leader goes on waiting at the only server that is left."""
         following = self.waiting(consistency="stale")

@@ -42,6 +42,10 @@ class AgentAddress(NamedTuple):
     connect: Callable[[], Awaitable[AgentStream]]
 
 
+class KnowsNoLeader(Unreachable):
+    """A query was ended because its agent knows no leader."""
+
+
 class AgentConnections:
     """The connections to one agent."""
 
@@ -191,7 +195,7 @@ class AgentConnections:
                 continue
             if response.body.strip() == b'""':
                 for scope in [scope for scope, needs_leader in self._probed.items() if needs_leader]:
-                    scope.fail(Unreachable(f"{self._name} knows no leader"))
+                    scope.fail(KnowsNoLeader(f"{self._name} knows no leader"))
 
     def give_up(self, cause: str) -> None:
         """Close the idle connections, and end the blocking queries with L{Unreachable}."""

@@ -9,7 +9,7 @@ from copy import copy
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import unquote, urlencode, urlsplit
 
-from txconsul.client.agent import AgentAddress, AgentConnections
+from txconsul.client.agent import AgentAddress, AgentConnections, KnowsNoLeader
 from txconsul.client.errors import NO_AGENT, Closed, Refused, Unreachable
 from txconsul.client.response_lines import ResponseLines
 from txconsul.client.runtime.sockets import SocketConnector
@@ -333,10 +333,11 @@ class Connection:
         count = len(pool.agents)
         order = [0] if path.startswith("/v1/agent/") else [(pool.current + step) % count for step in range(count)]
         failures: list[str] = []
+        leaderless = None  # the first agent that knew no leader. It is asked again at the end, and then waits for one.
         while True:
             number = order.pop(0)
             try:
-                needs_leader = bool(order) and "stale" not in params  # the last agent waits for one
+                needs_leader = bool(order) and "stale" not in params
                 with pool.agents[number].probed(needs_leader=needs_leader) if probed else nullcontext():
                     token = self.first_agent.settings.token
                     response = await pool.agents[number].request(method, target, body, seconds)
@@ -357,6 +358,8 @@ class Connection:
                 if pool.current == number:
                     pool.current = (number + 1) % count
                 failures.append(str(error))
+                if isinstance(error, KnowsNoLeader) and leaderless is None:
+                    order.append(leaderless := number)
                 may_be_applied = error.was_sent if isinstance(error, Unreachable) else error.status != 429
                 if not order or (may_be_applied and not repeatable and method not in ("GET", "HEAD")):
                     error.args = ("; ".join(failures),)
