@@ -35,6 +35,16 @@ def ingress(port: int = 80, **service: Any) -> dict[str, Any]:
     return {"Kind": "ingress-gateway", "Listeners": [listener]}
 
 
+def outbound_port(kind: str, port: int) -> dict[str, Any]:
+    """Return defaults with the port of transparent proxies."""
+    return {"Kind": kind, "Name": "global", "TransparentProxy": {"OutboundListenerPort": port}}
+
+
+def key_server(uri: str) -> dict[str, Any]:
+    """Return a JWT provider with remote keys."""
+    return {"Kind": "jwt-provider", "JSONWebKeySet": {"Remote": {"URI": uri}}}
+
+
 def problem_of(fields: dict[str, Any]) -> str:
     """Return why an entry is refused; empty if it is not."""
     try:
@@ -116,10 +126,24 @@ class EntryTests(SynchronousTestCase):
             ({"Kind": "http-route", "Hostnames": ["a\nb"]}, "Hostnames[0]"),
             ({"Kind": "http-route", "Rules": [{"Filters": {"Headers": [{"Set": {"host": "x"}}]}}]}, "Rule[0], Filters"),
             ({"Kind": "inline-certificate", "Certificate": "x", "PrivateKey": "x"}, "Certificate"),
+            (outbound_port("proxy-defaults", 65536), "OutboundListenerPort"),
+            (outbound_port("service-defaults", -1), "OutboundListenerPort"),
+            (key_server("https://keys.example:65536/"), "URI"),
             (ingress(70000), "Port"),
             (ingress(RequestHeaders={"Set": {"host": "x"}}), "Services[0].RequestHeaders"),
         ):
             self.assertIn(field, problem_of(entry))
+
+    def test_portsInRange(self) -> None:
+        """The highest port is accepted, and so is none."""
+        for entry in (
+            outbound_port("proxy-defaults", 65535),
+            outbound_port("service-defaults", 0),
+            key_server("https://[::1]:65535/"),
+            key_server("https://keys.example/a:65536"),
+            {"Kind": "jwt-provider", "JSONWebKeySet": {"Local": {"Filename": "keys.json"}}},
+        ):
+            self.assertEqual(problem_of(entry), "", entry)
 
     def test_variables(self) -> None:
         """Values of headers may have Envoy's variables."""

@@ -14,6 +14,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from itertools import chain
+from urllib.parse import urlsplit
 
 from txconsul.connect.api_gateway_rules import header_modifiers, router_destination, router_match
 from txconsul.connect.envoy_regex import regex_problem
@@ -36,6 +37,7 @@ from txconsul.records.config_entry.intentions import (
     ServiceIntentionsConfigEntry,
     SourceIntention,
 )
+from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.rate_limits import InstanceLevelRouteRateLimits, RateLimits
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
@@ -163,6 +165,8 @@ def _entry_problems(entry: ConfigEntry) -> Iterator[str]:
         yield from _http_route_problems(entry)
     elif isinstance(entry, InlineCertificateConfigEntry):
         yield certificate_problem(entry)
+    elif isinstance(entry, JWTProviderConfigEntry) and entry.json_web_key_set and entry.json_web_key_set.remote:
+        yield _prefix("JSONWebKeySet.Remote.URI ", _uri_problem(entry.json_web_key_set.remote.uri))
 
 
 def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator[str]:
@@ -172,6 +176,9 @@ def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator
             yield _prefix(f"RateLimits.InstanceLevel.Routes[{at}].", limited_path_problem(route))
     else:
         yield _prefix("AccessLogs.", access_logs_problem(entry.access_logs))
+    yield _prefix(
+        "TransparentProxy.OutboundListenerPort ", _port_problem(entry.transparent_proxy.outbound_listener_port)
+    )
     for at, path in enumerate(entry.expose.paths or ()):
         yield _prefix(f"Expose.Paths[{at}].ListenerPort ", _port_problem(path.listener_port))
         yield _prefix(f"Expose.Paths[{at}].LocalPathPort ", _port_problem(path.local_path_port))
@@ -179,6 +186,13 @@ def _defaults_problems(entry: ServiceConfigEntry | ProxyConfigEntry) -> Iterator
 
 def _port_problem(port: int) -> str:
     return "" if 0 <= port <= PORT_MAX else "is out of range"
+
+
+def _uri_problem(uri: str) -> str:
+    try:
+        return _port_problem(urlsplit(uri).port or 0)
+    except ValueError:
+        return "has an invalid host, or a port that is out of range"
 
 
 def _resolver_problems(entry: ServiceResolverConfigEntry) -> Iterator[str]:
