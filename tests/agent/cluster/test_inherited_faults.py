@@ -54,6 +54,20 @@ class IntentionTests(ClusterTestCase):
         self.ask("PUT", EXACT.format("web"), {"Action": "allow", "Meta": {"of": "web"}})
         self.assertEqual(self.intentions(), {"new": ("deny", None), "web": ("allow", {"of": "web"})})
 
+    def test_onlyOneWithMetadata(self):
+        """An intention keeps its metadata at a change by name also if no other has any."""
+        self.ask("DELETE", EXACT.format("shop"))
+        self.ask("PUT", EXACT.format("web"), {"Action": "deny"})
+        self.assertEqual(self.intentions(), {"web": ("deny", {"of": "web"})})
+
+    def test_permissionsReplaceOwnMetadata(self):
+        """Permissions can be written to the only intention with metadata, as in Consul."""
+        self.ask("PUT", "/v1/config", {"Kind": "service-defaults", "Name": "db", "Protocol": "http"})
+        self.ask("DELETE", EXACT.format("shop"))
+        self.ask("PUT", EXACT.format("web"), {"Permissions": [ONE_PATH]})
+        written = self.ask("GET", EXACT.format("web")).json()
+        self.assertEqual((len(written["Permissions"]), written.get("Meta")), (1, None))
+
     def test_permissions(self):
         """Permissions cannot be stored beside metadata, and the error says what to do."""
         response = self.ask("PUT", EXACT.format("new"), {"Permissions": [ONE_PATH]}, 400)

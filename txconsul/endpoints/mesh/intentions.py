@@ -171,7 +171,9 @@ def _keeping_metadata(
         return op, intention
     sources = {source.name: source for source in entry.sources or () if source is not None}
     own = sources.pop(intention.source_name, None)
-    keeps_own = op == "upsert" and own is not None and bool(intention.meta) and intention.meta == own.legacy_meta
+    own_meta = own.legacy_meta if op == "upsert" and own is not None else None
+    # Permissions that are sent without the intention's own metadata replace it.
+    keeps_own = bool(own_meta) and (not intention.permissions or intention.meta == own_meta)
     if not (keeps_own or any(source.legacy_meta for source in sources.values())):
         return op, intention
     if op == "delete":
