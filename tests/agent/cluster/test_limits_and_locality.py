@@ -134,6 +134,15 @@ class LocalityTests(LimitsTestCase):
             self.assertEqual(failover_order(envoy), expected, policy)
         self.assertEqual(self.logged("Regions of a failover policy have no effect"), 1)
 
+    def test_orderOfRepeatedTargets(self) -> None:
+        """Without a policy, targets keep their written order, also if a redirect leads back to an earlier one."""
+        self.start()
+        self.write("service-resolver", "alias", Redirect={"Service": "db"})
+        targets = [{"Service": name} for name in ("first", "alias", "second", "first")]
+        self.write("service-resolver", "db", Failover={"*": {"Targets": targets}})
+        self.web()
+        self.assertEqual(failover_order(self.connect()[0]), "01234")
+
     def test_orderOfPeers(self) -> None:
         """A peer has the region of its servers, also if the peering comes after the entry."""
         self.start(locality={"region": "eu"})

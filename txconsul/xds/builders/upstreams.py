@@ -231,8 +231,10 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream, is_retried: b
             if policy is not None and policy.regions and policy.mode != ORDER_BY_LOCALITY:
                 out.missing(f"the Regions of a failover policy have no effect without the Mode {ORDER_BY_LOCALITY}")
             # The members keep their names in any order, and so their connections.
-            order = (resolver.target, *upstream.failover_orders.get(resolver.target, resolver.failover.targets))
-            in_order = [member for _, member in sorted((order.index(id), member) for member, id in members.items())]
+            in_order = [*members]
+            if order := upstream.failover_orders.get(resolver.target):
+                places = {member: order.index(members[member]) for member in in_order[1:]}
+                in_order[1:] = sorted(places, key=places.__getitem__)
             out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, in_order))
         for (member, id), stat_name in zip(members.items(), stat_names, strict=True):
             target = upstream.targets[id]
