@@ -163,6 +163,28 @@ class ResourcesTests(SynchronousTestCase):
             (problem,) = configuration(inputs).problems
             self.assertIn("upstream db: limits.max_connections is ignored", problem)
 
+    def test_largeLimit(self) -> None:
+        """A limit above Envoy's largest is lowered to that, and does not give way to the default."""
+        cluster = generated(known(reach(compiled("db"), config={"limits": {"max_connections": 2**40}})))[CLUSTER][DB]
+        self.assertEqual(cluster["circuit_breakers"], {"thresholds": [{"max_connections": 2**32 - 1}]})
+
+    def test_sharedCluster(self) -> None:
+        """In any order, a service keeps its limits beside an upstream that is redirected to it."""
+        redirect = {"Kind": "service-resolver", "Name": "alias", "Redirect": {"Service": "db"}}
+        db = reach(compiled("db"), config={"limits": {"max_connections": 5}})
+        for config in ({}, {"limits": {"max_connections": 9}}):
+            alias = reach(compiled("alias", redirect), local_bind_port=9001, config=config)
+            for upstreams in ((db, alias), (alias, db)):
+                self.assertEqual(found(generated(known(*upstreams))[CLUSTER][DB], "max_connections"), [5])
+
+    def test_limitsOfFailover(self) -> None:
+        """The limits of a service do not reach the upstream for the datacenter to which it fails over."""
+        failover = {"Kind": "service-resolver", "Name": "db", "Failover": {"*": {"Datacenters": ["dc2"]}}}
+        redirect = {"Kind": "service-resolver", "Name": "far", "Redirect": {"Service": "db", "Datacenter": "dc2"}}
+        db = reach(compiled("db", failover), config={"limits": {"max_connections": 5}})
+        clusters = generated(known(db, reach(compiled("far", redirect), local_bind_port=9001)))[CLUSTER]
+        self.assertEqual(found(clusters[DB.replace("dc1", "dc2")], "max_connections"), [])
+
     def test_samePort(self) -> None:
         """Of two listeners at one address, the one for the mesh stays. At different addresses, both listen."""
         for host, listeners, log in (("127.0.0.1", 1, "closed"), ("", 2, "problems")):

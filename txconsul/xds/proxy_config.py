@@ -184,7 +184,7 @@ def _gateway_settings(reader: _Reader) -> GatewaySettings:
         except BadSetting as error:
             addresses[name] = Invalid(f"invalid value: {error}")
     keepalive = {
-        f"keepalive_{name}": reader.read(f"envoy_gateway_remote_tcp_keepalive_{name}", _read_count) or None
+        f"keepalive_{name}": reader.read(f"envoy_gateway_remote_tcp_keepalive_{name}", _read_uint32) or None
         for name in ("time", "interval", "probes")
     }
     has_keepalive = reader.read("envoy_gateway_remote_tcp_enable_keepalive", read_boolean)
@@ -330,6 +330,11 @@ def _as_given(value: object) -> object:
 
 
 def _read_count(value: object) -> int:
+    """Return a limit. One above Envoy's largest is lowered, because the default would be far stricter."""
+    return UINT32_MAX if read_integer(value) > UINT32_MAX else _read_uint32(value)
+
+
+def _read_uint32(value: object) -> int:
     number = read_integer(value)
     if not 0 <= number <= UINT32_MAX:
         raise BadSetting(f"{value!r:.60} is out of range")

@@ -6,7 +6,7 @@ Source: Consul's documentation of the discovery chain and of cluster peering; En
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -77,6 +77,7 @@ class ResolvedUpstream(Record, frozen=True):
 
     @ivar failover_orders: the failover targets of those whose policy sorts them.
     @ivar unreachable: why no target has an instance, unless their services just do not run.
+    @ivar shared_settings: by the names of clusters, where another upstream's apply; see L{settings_by_cluster}.
     """
 
     upstream: Upstream
@@ -85,6 +86,7 @@ class ResolvedUpstream(Record, frozen=True):
     targets: dict[str, UpstreamTarget]
     failover_orders: dict[str, tuple[str, ...]] = {}
     unreachable: str = ""
+    shared_settings: dict[str, UpstreamSettings] = {}
 
 
 # ---- from the results of queries ----
@@ -190,6 +192,31 @@ def missing_gateways(upstream: ResolvedUpstream) -> Iterator[str]:
                 yield f"upstream {routing.name}: the proxy sees no mesh gateway in the datacenter {missing[0]}"
 
 
+def settings_by_cluster(upstreams: Iterable[ResolvedUpstream]) -> Steps[dict[str, UpstreamSettings]]:
+    """
+    Return the settings of the upstreams with limits or passive health checks, by the clusters of their own services.
+    Another upstream that is routed, split or redirected to such a service shares its cluster, and must not undo them.
+    """
+    found = {}
+    for upstream in upstreams:
+        settings, chain = upstream.settings, upstream.routing.chain
+        if settings.limits or settings.ejection_counts or settings.ejection_times:
+            yield
+            own = (chain.service_name, upstream.upstream.destination_peer or chain.datacenter)
+            for id in (node.resolver.target for node in (chain.nodes or {}).values() if node.resolver):
+                target = (chain.targets or {})[id]
+                if (target.service, target.peer or target.datacenter) == own:
+                    found[upstream.routing.clusters[id]] = settings
+    return found
+
+
+def with_shared_settings(upstream: ResolvedUpstream, by_cluster: Mapping[str, UpstreamSettings]) -> ResolvedUpstream:
+    """Give an upstream the part of L{settings_by_cluster} that differs from its own settings."""
+    own = upstream.settings
+    shared = {name: by_cluster[name] for name in upstream.routing.clusters.values() if by_cluster.get(name, own) != own}
+    return replace(upstream, shared_settings=shared) if shared else upstream
+
+
 # ---- to resources ----
 
 
@@ -212,12 +239,13 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream, is_retried: b
         out.unreachable(f"upstream {routing.name}: {upstream.unreachable}")
     for problem in missing_gateways(upstream):
         out.unreachable(problem)
-    retries = retry_limits(routing.chain, settings.limits, is_retried=is_retried)
     for node in (routing.chain.nodes or {}).values():
         resolver = node.resolver
         if resolver is None:
             continue
         name = routing.clusters[resolver.target]
+        settings = upstream.shared_settings.get(name, upstream.settings)
+        retries = retry_limits(routing.chain, settings.limits, is_retried=is_retried)
         members, stat_names = {name: resolver.target}, [name]
         if resolver.failover and resolver.failover.targets:
             ids = (resolver.target, *resolver.failover.targets)

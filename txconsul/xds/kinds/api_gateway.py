@@ -23,7 +23,13 @@ from txconsul.xds.builders.filters import gateway_connection_manager
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.builders.secrets import add_leaf, add_roots
-from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
+from txconsul.xds.builders.upstreams import (
+    ResolvedUpstream,
+    add_upstream_clusters,
+    settings_by_cluster,
+    upstream_filter,
+    with_shared_settings,
+)
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import SECRET, Message, declare
 from txconsul.xds.errors import BadSetting
@@ -73,8 +79,10 @@ class APIGateway(ConfigSnapshot, frozen=True):
             if isinstance(route, HTTPRouteConfigEntry):
                 yield
                 retried.update(retried_services(route))
+        shared = yield from settings_by_cluster(self.upstreams.values())
         for name, upstream in self.upstreams.items():
             yield
+            upstream = with_shared_settings(upstream, shared)
             yield from out.part_in_steps(add_upstream_clusters, f"service {name}", upstream, name in retried)
         problems = {}
         for reference, certificate in self.certificates.items():

@@ -20,7 +20,13 @@ from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import UpstreamRouting, add_route_configuration, header_fields, routes_to
 from txconsul.xds.builders.secrets import add_leaf, add_roots
-from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
+from txconsul.xds.builders.upstreams import (
+    ResolvedUpstream,
+    add_upstream_clusters,
+    settings_by_cluster,
+    upstream_filter,
+    with_shared_settings,
+)
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, prebuilt
 from txconsul.xds.errors import BadSetting
@@ -60,10 +66,12 @@ class IngressGateway(ConfigSnapshot, frozen=True):
             add_leaf(out, self.ingress_leaf, INGRESS_LEAF)
         add_roots(out, self.proxy.roots)
         hosts = [*dict.fromkeys(host for host, _ in gateway_addresses(out, self.proxy).values())]
+        shared = yield from settings_by_cluster(upstream for port in self.ports for _, upstream in port.services)
         for port in self.ports:
             name = f"port {port.listener.port}"
             for service, upstream in port.services:
                 yield
+                upstream = with_shared_settings(upstream, shared)
                 yield from out.part_in_steps(add_upstream_clusters, f"service {service.name} at {name}", upstream)
             services = [(service, upstream.routing) for service, upstream in port.services]
             yield from out.part_in_steps(_add_port, name, port.listener, port.tls, services, hosts)

@@ -28,8 +28,10 @@ from txconsul.xds.builders.upstreams import (
     ResolvedUpstream,
     add_custom_upstream_listener,
     add_upstream_clusters,
+    settings_by_cluster,
     upstream_filter,
     upstream_name,
+    with_shared_settings,
 )
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy
 from txconsul.xds.envoy_protobuf import duration
@@ -74,12 +76,15 @@ class Sidecar(ConfigSnapshot, frozen=True):
         closed = out.part(_closed_listeners, "the ports", proxy.service, proxy.check_paths or ()) or []
         paths = [*(config.expose.paths or ()), *(proxy.check_paths or ())]
         add_exposed_paths(out, proxy, [path for path in paths if path not in closed])
+        implicit = [upstream.resolved for upstream in self.outbound.upstreams] if self.outbound else []
+        shared = yield from settings_by_cluster((*implicit, *self.upstreams))
         if self.outbound is not None:
-            yield from add_outbound(out, self.outbound)
+            yield from add_outbound(out, self.outbound, shared)
         for upstream in self.upstreams:
             yield
             name = f"upstream {upstream.routing.name} at port {upstream.upstream.local_bind_port}"
-            yield from out.part_in_steps(_add_upstream, name, upstream, upstream.routing.name not in closed)
+            listens = upstream.routing.name not in closed
+            yield from out.part_in_steps(_add_upstream, name, with_shared_settings(upstream, shared), listens)
 
     def routings(self) -> Sequence[UpstreamRouting]:
         implicit = [upstream.resolved for upstream in self.outbound.upstreams] if self.outbound else []

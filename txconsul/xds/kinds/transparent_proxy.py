@@ -7,8 +7,10 @@ Source: Consul's documentation of transparent proxy; Envoy's API reference.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from txconsul.connect.proxy_listeners import OUTBOUND_PORT, loopback_host
 from txconsul.connect.sni import internal_server_name
@@ -21,7 +23,12 @@ from txconsul.xds.builders.filters import tcp_proxy
 from txconsul.xds.builders.listeners import add_listener
 from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.builders.secrets import UpstreamTLS
-from txconsul.xds.builders.upstreams import add_custom_upstream_listener, add_upstream_clusters, upstream_filter
+from txconsul.xds.builders.upstreams import (
+    add_custom_upstream_listener,
+    add_upstream_clusters,
+    upstream_filter,
+    with_shared_settings,
+)
 from txconsul.xds.envoy_protobuf import Message, prebuilt
 from txconsul.xds.kinds.destinations import (
     Egress,
@@ -34,6 +41,7 @@ from txconsul.xds.kinds.destinations import (
 from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, TO_ORIGINAL_DESTINATION, prefix_ranges
 from txconsul.xds.kinds.upstream_addresses import Claim, ImplicitUpstream, assign_addresses, claims_of
 from txconsul.xds.output import Output
+from txconsul.xds.proxy_config import UpstreamSettings
 from txconsul.xds.unsupported_listeners import OUTBOUND
 
 #: The prefix of the listener's name.
@@ -65,13 +73,15 @@ class _Reachable(NamedTuple):
     connect_timeouts: dict[str, int]
 
 
-def add_outbound(out: Output, outbound: Outbound) -> Steps[None]:
-    """Add the outbound listener with its clusters and routes."""
+def add_outbound(out: Output, outbound: Outbound, shared: Mapping[str, UpstreamSettings]) -> Steps[None]:
+    """Add the outbound listener with its clusters and routes. @param shared: see L{with_shared_settings}."""
     upstreams: list[_Reachable] = []
     egresses: list[Egress] = []
     for upstream in outbound.upstreams:
         yield
         name = f"upstream {upstream.resolved.routing.name}"
+        if (resolved := with_shared_settings(upstream.resolved, shared)) is not upstream.resolved:
+            upstream = replace(upstream, resolved=resolved)
         if reachable := (yield from out.part_in_steps(_add_upstream, name, upstream)):
             upstreams.append(reachable)
     for destination in outbound.destinations:
