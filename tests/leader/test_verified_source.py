@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
+import msgspec
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.door.guarded import an_id
 from tests.leader.roles import RoleLeader, identity, member
 from txconsul.errors import InvalidRequest
 from txconsul.leader import replication_sources
 from txconsul.leader.cluster_identity import ClusterIdentity, SeenIdentity, own_identity
-from txconsul.leader.replication import ReplicationLoss, ReplicationPaused
+from txconsul.leader.replication import ReplicationLoss, ReplicationPaused, Replicator
 from txconsul.leader.replication_sources import CHECK_SECONDS, PROMOTION_SECONDS, ReplicationSources
+from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest
+from txconsul.records.command import Command
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.serf.messages import MemberStatus
-from txconsul.state.descent import PRIMARY_KEY, stored_descent
+from txconsul.state.descent import IDENTITY_KEYS, PRIMARY_KEY, promotion_id, stored_descent
 
 REFUSED = {"servers": "Permission denied"}
 
@@ -75,6 +80,17 @@ class AcceptanceTests(VerifyingTestCase):
         for leader in (following("dc9", "o"), RoleLeader().with_own_data()):
             self.assert_follows(self.source(leader, identity("oa")))
             self.assertEqual(leader.agreement.stored(), "dc0")
+
+    def test_promotionPassedOn(self):
+        """The same descent is enough only if it ends with the promotion of the new primary."""
+        promoted, other = (("o", promotion_id("a", name, 0)) for name in ("dc0", "dc8"))
+        self.assert_follows(self.source(following("dc9", promoted), identity(promoted)))
+        self.assert_pauses(self.source(following("dc9", promoted), identity("o")))
+        self.assert_pauses(self.source(following("dc9", other), identity(other)))
+
+    def test_newServersOfPrimary(self):
+        """The present primary is recognized by its ACLs, also as a source of keys."""
+        self.assert_follows(self.source(following("dc0", acls="1"), identity(servers=("b",), acls="1")))
 
     def test_identityLeftBehind(self):
         """A stored identity does not make a datacenter the primary whose data are here."""
@@ -223,6 +239,45 @@ class LossTests(VerifyingTestCase):
             self.successResultOf(source.confirm(dry_run=True)).own_losses,
             "1 of its keys, up to 2 of its roles (they cannot be compared: denied)",
         )
+
+
+class PromotedSourceOfKeysTests(VerifyingTestCase):
+    """Keys were copied from a dc0 with the origin C{k}. Now a dc0 is the primary, with a newer descent."""
+
+    def promoted(self, leader, origin, **options):
+        leader.with_metadata(f"{IDENTITY_KEYS}keys/dc0", msgspec.json.encode(identity(origin="k")).decode())
+        return self.source(leader, identity(("o", promotion_id("a", "dc0", 5)), origin=origin), **options)
+
+    def confirm(self, source):
+        return self.successResultOf(Deferred.fromCoroutine(source.confirm(False)))
+
+    def test_rebuilt(self):
+        """The copied keys follow only the cluster from which they are."""
+        self.assert_follows(self.promoted(following("dc9", "o"), "k"))
+        self.assert_pauses(self.promoted(following("dc9", "o"), "other"))
+
+    def test_noKeysAnyMore(self):
+        """If only other records are replicated now, there is nothing to confirm."""
+        source = self.promoted(following("dc9", "o"), "other", losses=())
+        source.replications.append(Mock(spec=Replicator))
+        self.assertFalse(self.confirm(source).paused)
+
+    def with_token(self, leader):
+        token = ACLToken(accessor_id=an_id(1), secret_id="secret")
+        leader.context.propose(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
+        return leader
+
+    def test_tokensNotGivenUp(self):
+        """A confirmation that concerns only keys does not give up the tokens that the primary never had."""
+        source = self.promoted(self.with_token(RoleLeader().with_own_data()), "other")
+        self.assertEqual((self.confirm(source).paused, source.shared_until()), (True, 5))
+
+    def test_tokensGivenUp(self):
+        """The confirmation of an unrelated primary gives up all tokens only if it has counted them as a loss."""
+        for leader, gives_up in ((RoleLeader().with_own_data(), True), (following("dc9", "o"), False)):
+            source = self.source(self.with_token(leader), identity("p"))
+            self.confirm(source)
+            self.assertEqual(source.shared_until() > 0, gives_up)
 
 
 class GossipTests(VerifyingTestCase):

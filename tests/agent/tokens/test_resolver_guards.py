@@ -193,6 +193,23 @@ class CacheTests(_ResolverTestCase):
         self.wall = 10**18
         self.assertEqual(self.resolver.accessor_of("secret"), "")
 
+    def test_hasExpired(self):
+        """Only a cached token whose time of expiry has come counts as expired."""
+        self.make()
+        self.accessor("lasting")
+        self.response = replace(TOKEN, expiration_time=pack_time(10**18))
+        self.accessor()
+        for self.wall, expired in ((10**18 - 1, []), (10**18, ["secret"])):
+            self.assertEqual([*filter(self.resolver.has_expired, ("secret", "lasting", "new"))], expired)
+
+    def test_tokenBeforeLinks(self):
+        """An outdated token is requested first, so that its refusal does not wait for its policies."""
+        self.make()
+        self.accessor()
+        self.later(None)
+        self.failureResultOf(self.begin(), ACLNotFound)
+        self.assertEqual(self.asked, ["TokenRead"])
+
     def test_links(self):
         """Roles and policies are requested again only after their own time."""
         self.make(token_ttl=1.0)
@@ -285,6 +302,71 @@ class CacheTests(_ResolverTestCase):
         self.accessor()
         self.later(NoKnownServers(), 2)
         self.assertEqual((self.accessor(), self.asked), ("server", []))
+
+
+class OutdatedLinksTests(_ResolverTestCase):
+    """A cached token is current for longer than its policy."""
+
+    def cache(self, token_ttl=3600.0, **settings):
+        self.make(token_ttl=token_ttl, **settings)
+        self.accessor()
+
+    def test_waits(self):
+        """A request waits for slow servers, so that a changed policy applies after its TTL."""
+        self.cache()
+        self.later(Deferred())
+        waiting = self.begin()
+        self.clock.advance(TRY_SECONDS / 2)
+        self.assertNoResult(waiting)
+
+    def test_outage(self):
+        """If no server can be reached, the policy is extended without a request for the token."""
+        self.cache()
+        self.later(NoKnownServers())
+        self.assertEqual((self.accessor(), self.asked), ("server", ["PolicyResolve"]))
+
+    def test_afterOutage(self):
+        """Soon after a failure no request waits for the policy. Later they do again."""
+        for seconds, waits in ((31, False), (31 + STILL_DOWN_SECONDS, True)):
+            self.cache()
+            self.later(NoKnownServers())
+            self.accessor()
+            self.later(Deferred(), seconds)
+            waiting = self.begin()
+            self.clock.advance(0)
+            self.assertEqual(waiting.called, not waits)
+
+    def test_lostPolicy(self):
+        """A token whose policy is refused is requested again, and works without that policy."""
+        self.cache()
+        self.later(refusal := Deferred())
+        waiting = self.begin()
+        self.response = replace(TOKEN, policies=None)
+        refusal.errback(PermissionDenied())
+        self.assertFalse(self.successResultOf(waiting).may("read", "acl"))
+
+    def test_disabled(self):
+        """A reply that ACLs are disabled is no outage."""
+        self.cache()
+        self.later(ACLDisabled())
+        self.assertIs(self.successResultOf(self.begin()), ALLOW_ALL)
+
+    def test_outdatedMeanwhile(self):
+        """If the token itself is outdated when the request fails, C{down_policy} applies."""
+        self.cache(token_ttl=31.5, down_policy="deny")
+        self.later(Deferred())
+        waiting = self.begin()
+        self.clock.advance(1)
+        self.response.errback(NoKnownServers())
+        self.assertEqual(self.successResultOf(waiting).accessor, UNKNOWN_ACCESSOR)
+
+    def test_lostRequest(self):
+        """Another token does not wait for an old request for the same policy."""
+        self.cache()
+        self.later(Deferred())
+        self.begin()
+        self.later(TOKEN, 2)
+        self.assertEqual(self.accessor("other"), "server")
 
 
 class SecondaryTests(_ResolverTestCase):
@@ -449,6 +531,19 @@ class DiskTests(_ResolverTestCase):
         self.assertEqual(self.accessor(), "disk")
         self.disk.clear()
         self.assertNoResult(self.begin())
+
+    def test_cacheBeforeDisk(self):
+        """In an outage, what a server has sent in this run counts before other stored permissions."""
+        self.accessor()
+        self.disk["secret"] = STORED
+        self.later(NoKnownServers())
+        self.assertEqual(self.accessor(), "server")
+
+    def test_outdatedIsOffered(self):
+        """An outdated token is offered for storing while no request for it is open."""
+        self.accessor()
+        self.later(TOKEN)
+        self.assertEqual(self.disk.cached("secret").accessor, "server")
 
     def test_notStored(self):
         """A token that a server has sent is extended, also if it is not one to store."""
