@@ -10,6 +10,7 @@ from twisted.internet.defer import fail, succeed
 from zope.interface import implementer
 
 from tests import slow
+from tests.agent.cluster.gossip_files import keep_gossip_files
 from tests.agent.cluster.job_statuses import statuses
 from tests.net.live_objects import count
 from tests.transports.mesh_gateway.datacenters import GATEWAY_PORT, FederationTestCase
@@ -137,6 +138,16 @@ class SingleServerTests(FederationTestCase):
         self.until(lambda: self.can_write("dc1", "dc2"), 10)
 
     @slow
+    def test_primaryRestarts(self) -> None:
+        """It reaches the secondary again as soon as it has loaded its gateways, although that has noticed nothing."""
+        keep_gossip_files(self, self.primary)
+        self.federate()
+        self.cluster.advance(5)
+        self.primary.kill()
+        self.primary.start()
+        self.until_all_alive(5)
+        self.assertTrue(self.can_write("dc1", "dc2"))
+
     def test_sameAddress(self) -> None:
         """Servers of different datacenters may have the same address."""
         self.secondary.configuration["advertise_addr_wan"] = self.primary.address

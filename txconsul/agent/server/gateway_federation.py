@@ -41,6 +41,8 @@ GATEWAYS_TRIED_MAX = 3
 DEFAULT_PORT = 8443
 #: The shortest C{primary_gateways_interval}.
 LOOKUP_SECONDS_MIN = 1.0
+#: Seconds between two looks for this datacenter's gateways after a restart.
+LOAD_CHECK_SECONDS = 1.0
 #: Gossip wants an address for a join, but the transport uses only the name. This one is never routed (RFC 5737).
 _NO_ADDRESS = ("192.0.2.2", 8302)
 
@@ -129,11 +131,12 @@ class GatewayFederation(ReportingMultiService):
     # ---- start and stop ----
 
     def startService(self) -> None:
-        """In a secondary datacenter, join the primary. That one joins nobody."""
+        """In a secondary datacenter, join the primary. That one only rejoins the servers that it has known."""
         super().startService()
-        if self._primary != self._configuration.datacenter and self._pools.wan is not None:
+        if (wan := self._pools.wan) is not None:
             failure = "WAN federation through mesh gateways stopped"
-            self._running = in_background(self._run(self._pools.wan), self._log, failure)
+            is_primary = self._primary == self._configuration.datacenter
+            self._running = in_background(self._rejoin(wan) if is_primary else self._run(wan), self._log, failure)
 
     def stopService(self) -> Deferred[list[tuple[bool, object]]]:
         """Stop joining, and looking for gateways."""
@@ -160,6 +163,15 @@ class GatewayFederation(ReportingMultiService):
                 await self._look_up(entry)
 
     # ---- joining ----
+
+    async def _rejoin(self, wan: GossipPool) -> None:
+        """Repeat the pool's rejoin when a gateway is known. At the start, the catalog has not been loaded yet."""
+        await self._pools.when_open()
+        while self.running and wan.missing_members():
+            await deferLater(self._clock, LOAD_CHECK_SECONDS)
+            if _addresses(self._store.catalog.instances_of_kind("mesh-gateway"), wan=False):
+                wan.rejoin()
+                return
 
     def _retry_join(self, wan: GossipPool) -> RetryJoin:
         name = wan_name_of(ANY_SERVER, self._primary)
