@@ -132,6 +132,28 @@ class LockDelayTests(EndpointTestCase):
         )
         self.assertEqual(self.refusals([SessionRequest(op="destroy", session=Session(id=an_id(3)))]), (False, False))
 
+    def test_other_written_check(self):
+        """A proposed check counts for the sessions that it follows only if it has the type session."""
+        self.hold(1)
+        self.served.write(Command.REGISTER, self.follow())
+        other = Session(id=an_id(3), node="n", name="y")
+        self.served.write(Command.SESSION, SessionRequest(op="create", session=other))
+        check = HealthCheck(
+            node="n", check_id="e", status="passing", definition=HealthCheckDefinition(session_name="y")
+        )
+        commands = [RegisterRequest(node="n", check=check), SessionRequest(op="destroy", session=other)]
+        self.assertEqual(self.refusals(commands), (False, False))
+
+    def test_moved_check_of_chain(self):
+        """A proposal that moves the check of a followed session counts only if its new service is removed."""
+        self.hold(1)
+        self.served.write(Command.REGISTER, self.follow())
+        other = Session(id=an_id(3), node="n", name="x", checks=("d",))
+        self.served.write(Command.SESSION, SessionRequest(op="create", session=other))
+        move = _failures("n", "d", "u", "passing")[0]
+        for service, ends in (("u", True), ("v", False)):
+            self.assertEqual(self.refusals([move, DeregisterRequest(node="n", service_id=service)]), (ends, ends))
+
     def test_session_check(self):
         """The end of another session counts if the holder's check follows it."""
         self.hold(1)

@@ -222,6 +222,12 @@ class SecondaryTests(RepairsTestCase):
         for name, value in faults.items():
             self.assertFalse(self.is_copied(**{**complete, name: value}), name)
 
+    def test_replacedToken(self) -> None:
+        """A list says nothing if the replication token was replaced since its request."""
+        self.restore()
+        self.patch(config_entry_replication.RoundToken, "is_replaced", lambda token: True)
+        self.assertFalse(self.is_copied(left=[], hidden=False, omission="", copied=7, token="", is_readable=True))
+
     def is_copied(self, **facts: Any) -> bool:
         listed = SimpleNamespace(value=facts["left"], hidden=facts["hidden"], index=7)
         self.patch(config_entry_replication, "call_datacenter", lambda *_: succeed(listed))

@@ -149,6 +149,13 @@ class ReplicatorTests(SynchronousTestCase):
             counts.append(len(self.entries(self.here)))
         self.assertEqual(counts, [10] * 9 + [13] * 3 + [15] * 2)
 
+    def test_restoreDuringRound(self) -> None:
+        """What was compared with the state is not proposed while a snapshot replaces it."""
+        self.write(HTTP)
+        self.here.consensus.is_restoring = True
+        self.follow(ReplicatedConfigEntries(self.here.context))
+        self.assertEqual(self.here.consensus.proposed, [])
+
     def test_order(self) -> None:
         """Entries that depend on each other are written in a valid order, whatever their names are."""
         self.write(HTTP, INGRESS, SPLITTER)
@@ -177,6 +184,16 @@ class ReplicatorTests(SynchronousTestCase):
         self.lost = False
         self.here.clock.pump([1.0] * round(RETRY.longest + 4))
         self.same()
+
+    def test_deletedUnreadable(self) -> None:
+        """If a list says that it hides nothing, a missing entry is deleted, although the token could not read it."""
+        self.here.context.acl.replication_token = lambda: "limited"
+        self.write(HTTP)
+        self.copy_once()
+        self.write(HTTP, method="ConfigEntry.Delete")
+        restrict(self.there, "")
+        self.copy_once()
+        self.assertEqual(self.entries(self.here), {})
 
     def test_hidden(self) -> None:
         """Entries that the token cannot read do not count as deleted. The anonymous token is not told about them."""

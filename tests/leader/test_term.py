@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.endpoints.serving import Served
+from tests.leader.roles import RoleLeader
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import RestoreUnderWay
 from txconsul.endpoints.catalog.registration import register
 from txconsul.endpoints.mesh.config_entries import apply
 from txconsul.errors import DiskFull, LeadershipLost, NoLeader, NoSpaceAtOthers, NotYetWritten
-from txconsul.leader.cluster_initialization import FEATURES, RETRY_SECONDS, FirstWrites, features
+from txconsul.leader.cluster_initialization import FEATURES, RETRY_SECONDS, FirstWrites, features, origin
 from txconsul.leader.kv.session_ttl import INTERRUPTED_SECONDS, SessionTTL
+from txconsul.leader.secure.writer import SecureWriter
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.command import Command
@@ -22,6 +26,7 @@ from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
 from txconsul.records.query import ITSELF, QueryOptions
+from txconsul.state.origin import SPARED_KEY
 from txconsul.state.store import Store
 from txconsul.steps import SLICE_SECONDS
 from txconsul.testing import MemoryCluster
@@ -77,6 +82,31 @@ class TermTests(SynchronousTestCase):
             served.clock.advance(RETRY_SECONDS)
             self.assertEqual([record.entry.key for _, record in served.consensus.proposed], list(FEATURES))
 
+    def test_awaitedFirstWrite(self):
+        """No first write overtakes an earlier one that it needs, and that was interrupted."""
+        served = Served()
+        interrupted = Deferred()
+        served.consensus.propose = Mock(return_value=interrupted)
+        writes = [write._replace(is_awaited=True) for write in features(served.store, "dc1", ())]
+        FirstWrites(served.context, lambda: iter(writes), Job("initialization", served.clock.seconds)).startService()
+        interrupted.errback(NoLeader())
+        self.assertEqual(served.consensus.propose.call_count, 1)
+
+    def test_recordOfSparedArchives(self):
+        """Only a new cluster begins to spare archives."""
+        for leader, is_new in ((RoleLeader(), True), (RoleLeader().with_own_data(), False)):
+            keys = [write.request.entry.key for write in origin(leader.store, "dc1", str, takes_snapshots=True)]
+            self.assertEqual(SPARED_KEY in keys, is_new)
+
+    def test_securedWriter(self):
+        """A change of a secured cluster does not begin if a restore has begun while the leadership was verified."""
+        served = Served()
+        served.consensus.unverified = Deferred()
+        done = SecureWriter(served.context, served.clock.seconds, bytes).exclusively(self.fail)
+        served.consensus.is_restoring = True
+        served.consensus.unverified.callback(None)
+        self.failureResultOf(done, RestoreUnderWay)
+
 
 class RenewalTests(SynchronousTestCase):
     """A renewal is acknowledged only if it has an effect. The session expires after 20 seconds."""
@@ -105,6 +135,20 @@ class RenewalTests(SynchronousTestCase):
         self.assertNoResult(done)
         self.consensus.unverified.callback(None)
         self.assertEqual(len(self.successResultOf(done).value), 1)
+
+    def test_withLease(self):
+        """A leader with a lease responds at once."""
+        self.consensus.unverified = Deferred()
+        self.assertEqual(len(self.renew().value), 1)
+
+    def test_failsAfterStop(self):
+        """An expiry that fails after the leader has stopped is not repeated."""
+        committed = Deferred()
+        self.consensus.propose = lambda *entry: committed
+        self.clock.advance(20)
+        self.served.leader.timers.stopService()
+        committed.errback(LeadershipLost())
+        self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_duringExpiry(self):
         """A renewal waits for the proposed end of its session, and then finds none."""

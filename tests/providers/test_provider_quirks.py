@@ -189,6 +189,13 @@ class KubernetesTests(QuirkTestCase):
             self.refused(self.kubernetes, "EOF")
             self.assertEqual(self.provider.paths.count(path), requests)
 
+    def test_droppedLate(self):
+        """It is not repeated after the time of the login is over."""
+        self.switch(responses={self.REVIEWS: (429, b"later", "Retry-After: 28")}, dropped=[self.ACCOUNT] * 20)
+        self.cluster.clock.callLater(1, self.provider.responses.clear)
+        self.refused(self.kubernetes, "EOF")
+        self.assertEqual(self.provider.paths.count(self.ACCOUNT), 2)
+
     def test_quotedTokens(self):
         """A server's error that quotes the tokens is passed on without them."""
         text = f"bad {REVIEWER_TOKEN} {POD_TOKEN}"
@@ -343,6 +350,13 @@ class PublishedKeysTests(QuirkTestCase):
             self.provider.responses["/keys"], self.provider.paths = response, []
             self.assertEqual(([self.login(), self.login()], self.provider.paths), ([0, 0], ["/keys"]))
             self.cluster.advance(KEYS_SECONDS_MIN)
+
+    def test_unknownKeyWhileFailing(self):
+        """A token of an unknown key causes only one request, also if the keys are outdated."""
+        self.outdate()
+        self.provider.responses["/keys"], self.provider.key = (503, b"later"), new_key(7)
+        self.assertRaises(InvalidRequest, self.login)
+        self.assertEqual(self.provider.paths, ["/keys"])
 
     def test_failureLogged(self):
         """The log says that outdated keys are used."""

@@ -16,6 +16,7 @@ from tests.connect.chains import HTTP, compiled
 from tests.connect.key_pairs import certificate
 from tests.xds.snapshots import LEAF, configuration, found, generated, proxy_of, reach
 from txconsul.codec.config_entry import entry_from
+from txconsul.connect.api_gateway_rules import retried_services
 from txconsul.connect.api_gateways import listeners_by_port
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.gateway_status import ResourceReference
@@ -113,6 +114,18 @@ class RouteTests(SynchronousTestCase):
         for count, routes in ((1000, 2), (1001, 1)):
             filters = [{"Add": {f"x-{at}": "x" for at in range(start, count, 2)}} for start in (0, 1)]
             self.assertEqual(len(routes_of(gateway(route(TO_A | {"Filters": {"Headers": filters}}, TO_A)))), routes)
+
+    def test_setAfterAdd(self) -> None:
+        """A header that a later filter sets loses the value that an earlier one has added."""
+        filters = [{"Add": {"x-user": "added"}}, {"Set": {"X-User": "set"}}]
+        [only] = routes_of(gateway(route(TO_A | {"Filters": {"Headers": filters}})))
+        self.assertEqual([one["header"]["value"] for one in only["request_headers_to_add"]], ["set"])
+
+    def test_retriedServices(self) -> None:
+        """A C{RetryFilter} applies to its service, or to those of its rule."""
+        retried = {"Filters": {"RetryFilter": {"NumRetries": 1}}}
+        rules = TO_A | retried, {"Services": [{"Name": "b", **retried}, {"Name": "c"}]}
+        self.assertEqual(retried_services(route(*rules)), {"a", "b"})
 
     def test_olderFirst(self) -> None:
         """A newer route does not take the requests of an older one with the same match."""

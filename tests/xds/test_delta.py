@@ -193,6 +193,14 @@ class DeltasTests(SynchronousTestCase):
         self.change({"a": 1}, {"x": 3, "y": 3})
         self.assertEqual(len(self.envoy.has[LISTENER]), 2)
 
+    def test_refusedRestriction(self) -> None:
+        """A listener whose extension can refuse traffic does not stay open in its earlier version either."""
+        name = "x:1.2.3.4:5"
+        restricted = listener("x", 2, False)._replace(is_restricted=True)
+        self.deltas.change({**configuration({"a": 1}, {"x": 2}), LISTENER: {name: restricted}})
+        self.listen_rejecting(name)
+        self.assertEqual(self.envoy.has[LISTENER], {})
+
     def test_refusedAfterChange(self) -> None:
         """The rejection of a version does not count for a later one."""
         self.deltas.change(configuration({"a": 1}, {"x": 2}, "x"))

@@ -91,6 +91,14 @@ class FilterTests(SynchronousTestCase):
             self.assertEqual(result.resources[LISTENER].keys(), {PUBLIC, UPSTREAM} - {*closed})
             self.assertIn(one.name, str(result.closed or result.missing))
 
+    def test_restricted(self) -> None:
+        """An upstream's listener is marked as restricted only for an extension that can refuse outbound traffic."""
+        other = extension("property-override", Patches=[patch("listener", "/stat_prefix", "x")])
+        for direction in ("inbound", "outbound"):
+            one = extension("ext-authz", Config={"GrpcService": LOCAL}, ListenerType=direction)
+            listeners = configuration(sidecar(one, other)).resources[LISTENER]
+            self.assertEqual(listeners[UPSTREAM].is_restricted, direction == "outbound")
+
     def test_nameOfExposedPath(self) -> None:
         """An upstream does not evade extensions by its name."""
         one = extension("ext-authz", Config={"GrpcService": LOCAL}, ListenerType="outbound")

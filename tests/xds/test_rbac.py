@@ -20,7 +20,7 @@ from txconsul.records.config_entry.intentions import (
     IntentionPermission,
 )
 from txconsul.records.mesh.intentions import ANY, Intention
-from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids
+from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids, allows_any
 from txconsul.xds.builders.rbac import rbac_rules
 from txconsul.xds.envoy_protobuf import encode_message
 
@@ -234,6 +234,12 @@ class RulesTests(SynchronousTestCase):
         ids, _ = allowed_ids([denial], {"": TRUST, "east": "2.consul"}, default_allow=True)
         uris = [f"spiffe://2.consul/{one}/dc/dc1/svc/web" for one in ("ns/default", "ns/shop", "ap/a/ns/default")]
         self.assertEqual([shakes_hands(ids, uri) for uri in uris], [False, True, True])
+
+    def test_allowsAny(self) -> None:
+        """The default allows some service of a peer, unless an intention denies all of them."""
+        for name, expected in (("web", True), (ANY, False)):
+            denial = Intention(source_name=name, source_peer="east", action="deny")
+            self.assertIs(allows_any([denial], "east", default_allow=True), expected)
 
     def test_manyDenials(self) -> None:
         """Beyond the limit, denied sources pass the handshake, and are returned for the log."""

@@ -8,10 +8,11 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
+from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck
 from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.configuration.definitions.conversion import from_configuration
 from txconsul.records.catalog.services import ServiceDefinition
-from txconsul.records.health import CRITICAL, PASSING
+from txconsul.records.health import CRITICAL, PASSING, HealthCheck
 
 REAPED = {"deregister_critical_service_after": "1m"}
 SCRIPT = {"id": "c", "args": ["true"], "interval": "1s", "status": PASSING, **REAPED}
@@ -83,3 +84,17 @@ class DisabledScriptTests(SynchronousTestCase):
         self.own.stopService()
         self.start(scripts=False)
         self.assertNotIn("c", self.own.checks())
+
+
+class UnusableCheckTests(SynchronousTestCase):
+    def test_deleted(self) -> None:
+        """A stored check without an ID, or of a service that is gone, is deleted. That of the node stays."""
+        directory = self.mktemp()
+        files = DefinitionFiles(directory)
+        for id, service in (("", ""), ("orphan", "gone"), ("node", "")):
+            files.store_check(PersistedCheck(check=HealthCheck(check_id=id, service_id=service)))
+        files.commit()
+        own = LocalAgent(directory).registrations
+        own.loader.load((), ())
+        stored = [one.check.check_id for one in DefinitionFiles(directory).checks()]
+        self.assertEqual(([*own.checks()], stored), (["node"], ["node"]))

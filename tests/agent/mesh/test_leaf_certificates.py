@@ -121,6 +121,17 @@ class LeavesTests(SynchronousTestCase):
         self.get(token="t")
         self.assertEqual(self.authority.signed, ["", "", "t"])
 
+    def test_lastNames(self) -> None:
+        """The last DNS names are those of a signed certificate of the same service and token."""
+        for name, token, hosts in (("web", "a", ("own",)), ("web", "a", ()), ("web", "b", ("b",)), ("db", "a", ("c",))):
+            self.leaves.of_service(name, token, 0, 0.0, hosts)
+            self.clock.advance(0)
+        self.authority.refused = PermissionDenied()
+        refused = self.leaves.of_service("web", "a", 0, 0.0, ("unsigned",))
+        self.clock.advance(0)
+        self.failureResultOf(refused, PermissionDenied)
+        self.assertEqual(self.leaves.last_dns_names("web", "a"), ("own",))
+
     def test_together(self) -> None:
         """Concurrent queries for the same certificate share one request."""
         asked = [self.leaves.of_service("web", "", 0, 0.0) for _ in range(3)]

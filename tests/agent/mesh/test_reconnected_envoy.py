@@ -131,6 +131,15 @@ class LoadingTests(MeshTestCase):
         self.cluster.advance(2 * LOADING_SECONDS)
         self.assertEqual(["jwt_authn" in str(envoy.has[LISTENER]) for envoy in envoys], [True, True])
 
+    def test_providerAfterLateIntentions(self) -> None:
+        """An update without the intentions does not count as one that has known all providers."""
+        self.sidecar()
+        self.require_late_provider()
+        self.first_results["Intention.Match"] = 2
+        envoy = self.connect()[0]
+        self.cluster.advance(PENDING_SECONDS + 1)
+        self.assertNotIn("http.rbac", str(envoy.has[LISTENER]))
+
     def test_addedProvider(self) -> None:
         """A provider that is added later interrupts no service, and delays no intention."""
         self.sidecar()

@@ -6,6 +6,7 @@ from pathlib import Path
 from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.leader.roles import RoleLeader
 from txconsul.agent.server import leader_duties
 from txconsul.agent.snapshots import spared_archives
 from txconsul.agent.snapshots.schedule import ArchiveNames
@@ -134,3 +135,11 @@ class SparedTests(SynchronousTestCase):
         last = self.names()[-1]
         self.found()
         self.assertEqual(self.earlier_names(), [first, last])
+
+
+class RecordTests(SynchronousTestCase):
+    def test_furtherDestination(self):
+        """Another destination is read if its newest archive is older than the cluster's own, and not yet spared."""
+        leader = RoleLeader().with_metadata(SPARED_KEY, '{"own_since": 10, "spared": [5]}')
+        spared = spared_archives.SparedArchives(leader.context)
+        self.assertEqual([newest for newest in (0, 5, 9, 10) if spared.must_add(newest)], [9])

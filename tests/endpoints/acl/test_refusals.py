@@ -279,6 +279,13 @@ class RedirectTests(_ACLTestCase):
         self.server.check_shared_write = Mock(side_effect=Unavailable("two primaries"))
         self.assertRefused("two primaries", redirect, shared, self.server)
 
+    def test_logoutElsewhere(self):
+        """A secondary without tokens passes a logout on to the datacenter that it names: the token may be local."""
+        self.becomes_secondary()
+        method = METHODS["ACL.Logout"]
+        routed = [method.redirect(method.request(datacenter=name), self.server).datacenter for name in ("", "dc2")]
+        self.assertEqual(routed, ["dc0", "dc2"])
+
     def test_resolvedInPrimary(self):
         """The primary datacenter does not redirect the request for a token."""
         request = ACLTokenGetRequest(token_id="unknown", token_id_type=BY_SECRET, datacenter="dc1")

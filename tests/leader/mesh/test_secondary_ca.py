@@ -6,6 +6,7 @@ from typing import Any
 
 from cryptography import x509
 from msgspec.structs import replace
+from twisted.internet.defer import succeed
 
 from tests.connect.making import NOW, key, supplied_root
 from tests.leader.mesh.two_authorities import TwoAuthoritiesTestCase
@@ -14,6 +15,7 @@ from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.signing import sign
 from txconsul.endpoints.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.errors import InvalidRequest
+from txconsul.leader.mesh import secondary_ca
 from txconsul.leader.mesh.ca import CHECK_SECONDS, CLOCK_CHECK_SECONDS, RETRY_SECONDS
 from txconsul.records.mesh.certificate_requests import CASignRequest
 
@@ -150,6 +152,14 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         before = self.check_leaf()[1]
         self.failureResultOf(self.configure(self.served, PrivateKeyBits=384), InvalidRequest)
         self.assertEqual(self.check_leaf()[1], before)
+
+    def test_otherIntermediateWithoutPrimary(self) -> None:
+        """It needs the primary for a provider that has no intermediate certificate, or another one."""
+        self.lead_without_primary()
+        for pem in ("", self.roots().roots[0].root_cert):
+            self.patch(secondary_ca, "current_intermediate", lambda provider, pem=pem: succeed(pem))
+            refused = self.failureResultOf(self.configure(self.served, LeafCertTTL="2h"), InvalidRequest)
+            self.assertIn("primary datacenter does not have", str(refused.value))
 
     def test_signsForNobody(self) -> None:
         """Only the primary's CA signs intermediate certificates."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 from unittest.mock import Mock
+from urllib.parse import urlsplit
 
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.trial.unittest import SynchronousTestCase
@@ -65,3 +66,15 @@ class ConnectionTests(SynchronousTestCase):
             self.vault.before = refusing("fails", status, "no")
             self.cluster.result(self.request("fails"))
             self.assertFalse(self.has_new_connection(), status)
+
+
+class RedirectTests(SynchronousTestCase):
+    def test_mayFollow(self) -> None:
+        """The token follows a redirect only with the same scheme, and never from a Unix socket into the network."""
+        for address, before, after, follows in (
+            ("https://vault", "https://vault", "https://active", True),
+            ("https://vault", "https://vault", "http://active", False),
+            ("unix:///run/vault", "http://localhost", "http://active", False),
+        ):
+            client = VaultClient(read_settings({**VAULT, "Address": address}, True, {}).connection, Mock())
+            self.assertIs(client._may_follow(urlsplit(before), urlsplit(after)), follows, after)

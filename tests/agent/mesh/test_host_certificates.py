@@ -1,0 +1,36 @@
+"""Which certificate a gateway presents for its hosts."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.mesh import service_queries
+from txconsul.agent.mesh.service_queries import KEPT_BY_ENVOY, host_certificate
+
+FORMER, PRESENT = ("old.example",), ("new.example",)
+
+
+class HostCertificateTests(SynchronousTestCase):
+    """The gateway has a certificate for its former hosts."""
+
+    def chosen(self, hosts, issued):
+        """@param issued: what is known of the certificate for the present hosts."""
+        by_hosts = {FORMER: "former", hosts: issued}
+        self.patch(service_queries, "leaf_certificate", lambda queries, name, hosts, secret: by_hosts[hosts])
+        queries = Mock()
+        queries.sources.leaves.last_dns_names.return_value = FORMER
+        return host_certificate(queries, "gateway", hosts, "secret", "mesh")
+
+    def test_noHosts(self):
+        """Without hosts there is none."""
+        self.assertIsNone(self.chosen((), "without hosts"))
+
+    def test_signed(self):
+        """The certificate for the present hosts counts as soon as it is signed."""
+        self.assertEqual(self.chosen(PRESENT, "present"), "present")
+
+    def test_unsigned(self):
+        """Until then the former one stays, also for an Envoy that has reconnected."""
+        self.assertEqual([self.chosen(PRESENT, issued) for issued in (None, KEPT_BY_ENVOY)], ["former"] * 2)
