@@ -182,7 +182,7 @@ def no_tombstone() -> Any:
 
 @mistake("writing what is there already counts as a change")
 def same_is_a_change() -> Any:
-    return patch.object(registrations, "_same_check", lambda one, other: False)
+    return patch.object(registrations, "same_check", lambda one, other: False)
 
 
 # ---- what follows from a change ----
