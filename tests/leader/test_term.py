@@ -137,8 +137,8 @@ class RenewalTests(SynchronousTestCase):
         self.assertEqual(len(self.successResultOf(done).value), 1)
 
     def test_withLease(self):
-        """A leader with a lease responds at once."""
-        self.consensus.unverified = Deferred()
+        """A leader with a lease responds at once, also while entries wait to be applied."""
+        self.consensus.lease_valid, self.consensus.unverified = lambda: False, Deferred()
         self.assertEqual(len(self.renew().value), 1)
 
     def test_failsAfterStop(self):

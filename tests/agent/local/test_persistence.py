@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.local.persistence import CheckState, DefinitionFiles
+from txconsul.storage.file_writer import Content
 
 
 class DefinitionFilesTests(SynchronousTestCase):
@@ -34,3 +36,10 @@ class DefinitionFilesTests(SynchronousTestCase):
         state.unlink()
         state.symlink_to("/proc/self/mem")
         self.assertIsNone(files.state("c"))
+
+    def test_unrecovered(self) -> None:
+        """A check from before a crash that the disk refuses to store is read as a check, and as nothing else."""
+        root = self.mktemp()
+        changes = {f"{root}/checks/name": Content(b'{"Check":{"CheckID":"c"}}')}
+        files = DefinitionFiles(root, Mock(recover=lambda: changes))
+        self.assertEqual(([one.check.check_id for one in files.checks()], files.services()), (["c"], []))

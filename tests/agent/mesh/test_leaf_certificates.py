@@ -126,10 +126,8 @@ class LeavesTests(SynchronousTestCase):
         for name, token, hosts in (("web", "a", ("own",)), ("web", "a", ()), ("web", "b", ("b",)), ("db", "a", ("c",))):
             self.leaves.of_service(name, token, 0, 0.0, hosts)
             self.clock.advance(0)
-        self.authority.refused = PermissionDenied()
-        refused = self.leaves.of_service("web", "a", 0, 0.0, ("unsigned",))
-        self.clock.advance(0)
-        self.failureResultOf(refused, PermissionDenied)
+        self.assertNoResult(self.leaves.of_service("web", "a", 0, 0.0, ("unsigned",)))
+        self.addCleanup(self.clock.advance, 0)
         self.assertEqual(self.leaves.last_dns_names("web", "a"), ("own",))
 
     def test_together(self) -> None:

@@ -112,6 +112,18 @@ class ResultTests(SynchronousTestCase):
             cluster.deregister("n1", "p")
             self.assertEqual(cluster.names(), ["db"])
 
+    def test_entry_of_other_spelling(self) -> None:
+        """A config entry keeps the address only for its own spelling."""
+        cluster = Cluster("allow")
+        cluster.register("n1", proxy("p", "db"))
+        cluster.add("db")
+        cluster.register("n2", proxy("q", "DB"))
+        cluster.add("DB", node="n2")
+        cluster.put("service-defaults", "DB")
+        for id in ("p", "db"):
+            cluster.deregister("n1", id)
+        self.assertEqual(cluster.names(), ["DB"])
+
     def test_wildcard_is_no_upstream(self) -> None:
         """Neither a terminating gateway for all services nor a service of that name makes C{*} an upstream."""
         cluster = Cluster("allow")

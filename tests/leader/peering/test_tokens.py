@@ -2,10 +2,13 @@
 
 from unittest.mock import Mock
 
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import PermissionDenied
+from txconsul.leader.peering import tokens as peering_tokens
 from txconsul.leader.peering.tokens import PeeringTokens
 from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import GenerateTokenSecret, Peering, RemoteInfo, SecretsWriteRequest
@@ -38,3 +41,18 @@ class EndedPeeringTests(SynchronousTestCase):
     def test_deleted(self):
         self.store.peerings.delete(3, "two")
         self.assertRefused()
+
+
+class SecondTokenTests(SynchronousTestCase):
+    """An active peering is established again with another token."""
+
+    def test_storedBeforeExchange(self):
+        """The token's addresses are stored before the peer has accepted it only if gateways must learn them."""
+        present = Peering(id=ID, name="one", peer_server_addresses=("a:1",))
+        for address, gateways, writes in (("b:1", ("g:1",), 1), ("a:1", ("g:1",), 0), ("b:1", (), 0)):
+            self.patch(peering_tokens, "dial_addresses", Mock(return_value=Mock(gateways=gateways)))
+            tokens = PeeringTokens(Store(), Mock(), Clock(), Mock(), RemoteInfo(), str, has_mesh=True, has_port=True)
+            tokens._write, tokens._exchange_with_peer = (Mock(return_value=succeed("")) for _ in range(2))
+            exchange = tokens._exchange_again(present, replace(present, peer_server_addresses=(address,)), SECRET)
+            self.successResultOf(Deferred.fromCoroutine(exchange))
+            self.assertEqual(tokens._write.call_count, writes)

@@ -8,6 +8,7 @@ from tests.state.driving import Driven
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import Weights
 from txconsul.records.health import HealthCheck
+from txconsul.records.txn import TxnNodeOp, TxnOp
 from txconsul.state.catalog.comparisons import same_check, same_node, valid_weights
 
 
@@ -16,6 +17,14 @@ class ComparisonTests(SynchronousTestCase):
         """The name of a node counts, but not its case."""
         for same, kind in ((same_node, Node), (same_check, HealthCheck)):
             self.assertEqual([same(kind(node="a"), kind(node=name)) for name in "Ab"], [True, False])
+
+    def test_repeatedNode(self):
+        """A node keeps its index if a transaction writes it again without a change."""
+        state = Driven()
+        state.register("n1")
+        before = state.store.tables.nodes.rows["n1"]
+        self.assertFalse(state.txn(TxnOp(node=TxnNodeOp(verb="set", node=before))).errors)
+        self.assertEqual(state.store.tables.nodes.rows["n1"], before)
 
     def test_repeatedCheck(self):
         """A check keeps its index if it is written again without a change."""

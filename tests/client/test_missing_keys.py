@@ -1,0 +1,48 @@
+"""When a watch of settings accepts that it may not read a key that is missing in a list."""
+
+from __future__ import annotations
+
+import json
+from types import SimpleNamespace
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.client import Refused
+from txconsul.client.kv import _MissingKeys
+
+
+def listed(*keys):
+    entries = [
+        {"Key": key, "Value": None, "Flags": 0, "LockIndex": 0, "CreateIndex": 1, "ModifyIndex": 1} for key in keys
+    ]
+    return SimpleNamespace(status=200, body=json.dumps(entries).encode(), headers={})
+
+
+class DefaultTokenTests(SynchronousTestCase):
+    """The program has no token and expects the keys C{a} and C{b}. The read of a single key is refused."""
+
+    def watch(self, status=403, local=False, **params):
+        async def read(connection, path, more, allowed):
+            if path != "/v1/acl/token/self":
+                raise Refused(status, "refused")
+            return SimpleNamespace(status=200, body=json.dumps({"AccessorID": "default", "Local": local}))
+
+        connection = SimpleNamespace(has_token=False, datacenter="")
+        keys = _MissingKeys(connection, "", ["a", "b"], SimpleNamespace(read=read, params=params))
+        return lambda *names: Deferred.fromCoroutine(keys.verify(listed(*names)))
+
+    def test_toldOfHiddenKeys(self):
+        """A global token is told of hidden keys in each datacenter, and a local one in its own."""
+        self.successResultOf(self.watch(dc="dc2")("a"))
+        self.successResultOf(self.watch(local=True)("a"))
+
+    def test_otherRefusal(self):
+        """A refusal that is not about a permission is passed on."""
+        self.failureResultOf(self.watch(status=429)("a"), Refused)
+
+    def test_lostKey(self):
+        """A key that was listed before, and may not be read any more, does not count as deleted."""
+        verify = self.watch()
+        self.successResultOf(verify("a", "b"))
+        self.failureResultOf(verify("a"), Refused)
