@@ -194,10 +194,12 @@ def standby_removals(
     """
     Return the changes that remove dead servers. Voters are not among them: L{next_change} takes their votes first.
 
-    The failed servers of a lost zone stay in the group, so that each leader knows that this zone is missing.
+    The failed servers of a lost zone stay in the group, so that each leader knows that this zone is missing. Gossip
+    notices their failures one after the other, so a zone counts as living only by a report in the latest assessment.
     """
     zones = {id: server.zone for id, server in health.servers.items() if server.zone and not server.known.read_replica}
-    living = {zones.get(server.id) for server in known if server.status is NodeStatus.ALIVE}
+    latest = max((server.reported_at for server in health.servers.values()), default=0.0)
+    living = {zones.get(id) for id, one in health.servers.items() if one.reported_at == latest and one.stats.last_term}
     failed = {server.id for server in known if server.status is NodeStatus.FAILED}
     staying = {id for id, zone in zones.items() if id in failed and zone not in living}
     staying |= {server.id for server in configuration.servers if server.suffrage == Suffrage.VOTER}
