@@ -68,6 +68,14 @@ class ValueTests(ConfigurationTestCase):
             warnings = self.load(*[f"-hcl={source}" for source in sources]).warnings
             self.assertEqual(any("turns off" in text for text in warnings), sources == (on, old), sources)
 
+    def test_longProbeTimeout(self) -> None:
+        """There is a warning only if a probe would end before its timeout."""
+        for key, interval in (("gossip_lan", 1000), ("gossip_wan", 5000)):
+            for timeout in (interval, interval + 1):
+                source = f'{key} {{ probe_interval = "{interval}ms" probe_timeout = "{timeout}ms" }}'
+                warnings = " ".join(self.load(f"-hcl={source}").warnings)
+                self.assertEqual(f"{key}.probe_timeout is longer" in warnings, timeout > interval, source)
+
     def test_negativeTimeouts(self) -> None:
         """A negative timeout means the same as 0."""
         for block, section, names in (

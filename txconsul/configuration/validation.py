@@ -455,6 +455,11 @@ def _add_warnings(configuration: AgentConfiguration, values: MergedValues) -> No
         "auto_encrypt.allow_tls is on and tls.internal_rpc.verify_incoming is off: turn it on (it may be set in"
         " tls.defaults) as soon as all agents use TLS",
     )
+    for key, gossip in (("gossip_lan", configuration.gossip_lan), ("gossip_wan", configuration.gossip_wan)):
+        values.warn_if(
+            0 < gossip.probe_interval < gossip.probe_timeout,
+            f"{key}.probe_timeout is longer than {key}.probe_interval, after which a probe fails: raise that too",
+        )
     acl = configuration.acl
     if not acl.enabled:
         for key, policy, known in (
