@@ -12,12 +12,14 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.endpoints.serving import Served
 from tests.leader.old_data import OLD_KEY_IDS, add_default_protocol, add_intentions, intention_id
 from tests.state.driving import Driven, rows
 from txconsul.codec.gohash import go_hash
 from txconsul.codec.gomsgpack import pack
 from txconsul.connect.ca_settings import AuthoritySettings, state_id
 from txconsul.leader.mesh import config_entry_replication
+from txconsul.leader.repair_duty import RepairDuty
 from txconsul.leader.repairs import COMMAND_ROWS, RepairCommand, apply_repairs, repairs, tokens_with_lost_rules
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLToken
@@ -221,6 +223,17 @@ class SecondaryTests(RepairsTestCase):
         self.assertTrue(self.is_copied(**complete))
         for name, value in faults.items():
             self.assertFalse(self.is_copied(**{**complete, name: value}), name)
+
+    def test_deleted(self) -> None:
+        """The leader of a secondary deletes its old intentions when it has the copies, and not before."""
+        for is_copied in (False, True):
+            served = Served()
+            add_intentions(served.store, "web db deny")
+            finish(served.machine.restore(BytesIO(b"".join(served.machine.freeze()))))
+            served.lead()
+            RepairDuty(served.context, lambda is_copied=is_copied: succeed(is_copied)).startService()
+            served.clock.advance(0)
+            self.assertEqual(Command.INTENTION in served.store.tables.preserved, not is_copied)
 
     def test_replacedToken(self) -> None:
         """A list says nothing if the replication token was replaced since its request."""

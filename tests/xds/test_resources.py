@@ -168,6 +168,22 @@ class ResourcesTests(SynchronousTestCase):
         cluster = generated(known(reach(compiled("db"), config={"limits": {"max_connections": 2**40}})))[CLUSTER][DB]
         self.assertEqual(cluster["circuit_breakers"], {"thresholds": [{"max_connections": 2**32 - 1}]})
 
+    def test_negativeLimit(self) -> None:
+        """A negative limit is reported, and the cluster stays."""
+        result = configuration(known(reach(compiled("db"), config={"limits": {"max_connections": -1}})))
+        self.assertEqual((DB in result.resources[CLUSTER], "out of range" in str(result.problems)), (True, True))
+
+    def test_limitsWithRouter(self) -> None:
+        """The limits also apply behind a router."""
+        router = {"Kind": "service-router", "Name": "db"}
+        db = reach(compiled("db", HTTP, router), config={"limits": {"max_connections": 5}})
+        self.assertEqual(found(generated(known(db))[CLUSTER][DB], "max_connections"), [5])
+
+    def test_upstreamsAtOneAddress(self) -> None:
+        """Of two upstreams with one address, only the first gets a listener."""
+        listeners = generated(known(reach(compiled("db")), reach(compiled("other"))))[LISTENER]
+        self.assertEqual([name for name in listeners if name.endswith(":9000")], ["db:127.0.0.1:9000"])
+
     def test_sharedCluster(self) -> None:
         """In any order, a service keeps its limits beside an upstream that is redirected to it."""
         redirect = {"Kind": "service-resolver", "Name": "alias", "Redirect": {"Service": "db"}}
