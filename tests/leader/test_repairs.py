@@ -235,6 +235,13 @@ class SecondaryTests(RepairsTestCase):
             served.clock.advance(0)
             self.assertEqual(Command.INTENTION in served.store.tables.preserved, not is_copied)
 
+    def test_nothingToDelete(self) -> None:
+        """A secondary without old intentions proposes no deletion."""
+        served = Served()
+        RepairDuty(served.context, lambda: succeed(True)).startService()
+        served.clock.advance(0)
+        self.assertEqual(served.consensus.proposed, [])
+
     def test_replacedToken(self) -> None:
         """A list says nothing if the replication token was replaced since its request."""
         self.restore()

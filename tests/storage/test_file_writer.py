@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.storage.held_worker import HeldWorker
 from txconsul.storage import file_writer
 from txconsul.storage.file_system import Files
-from txconsul.storage.file_writer import SECTOR_BYTES, Content, FileWriter, WriteFailed
+from txconsul.storage.file_writer import SECTOR_BYTES, Content, FileWriter, RedoLog, WriteFailed
 
 
 class FileWriterTests(SynchronousTestCase):
@@ -110,3 +110,26 @@ class FileWriterTests(SynchronousTestCase):
             self.writer.write_unobserved({path: Content(data, in_place=True)})
             self.worker.release()
             self.assertEqual((path.read_bytes(), path.stat().st_ino == before), (data, is_same))
+
+
+class RedoLogTests(SynchronousTestCase):
+    """The process has ended after it has written a service, and before it has written its check."""
+
+    def setUp(self) -> None:
+        root = Path(self.mktemp()).absolute()
+        self.service, self.check, self.path = root / "services" / "a", root / "checks" / "a", root / "log"
+        self.service.parent.mkdir(parents=True)
+        self.writer = FileWriter()
+        self.writer.redo_log = RedoLog(str(self.path), owners="services", parts="checks")
+        self.writer.redo_log.write({str(self.service): b"service", str(self.check): b"check"})
+        self.service.write_bytes(b"service")
+
+    def test_finished(self) -> None:
+        """The start writes the check, and has nothing left to do."""
+        self.assertEqual((self.writer.recover(), self.check.read_bytes()), ({}, b"check"))
+
+    def test_damaged(self) -> None:
+        """A log that is damaged, or has only some zero bytes, changes no file."""
+        for text in (self.path.read_bytes()[:-1] + b"x", bytes(4)):
+            self.path.write_bytes(text)
+            self.assertEqual((self.writer.recover(), self.check.exists()), ({}, False))

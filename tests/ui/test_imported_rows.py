@@ -67,6 +67,11 @@ class ImportedRowTests(SynchronousTestCase):
         request = DCSpecificRequest(options=QueryOptions(filter="Service.Port == 81"))
         self.assertEqual(peers(self.read("UI.Services", request)[1]), ["east"])
 
+    def test_nodeFilter(self) -> None:
+        """A filter for nodes selects among the imported ones too."""
+        request = DCSpecificRequest(options=QueryOptions(filter='PeerName == "east"'))
+        self.assertEqual(peers(self.read("UI.Nodes", request)[1]), ["east"])
+
     def test_index(self) -> None:
         """A change in a peer's catalog raises the index."""
         self.state.register("n2", peer_name="east")

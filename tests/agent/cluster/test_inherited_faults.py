@@ -60,6 +60,15 @@ class IntentionTests(ClusterTestCase):
         self.ask("PUT", EXACT.format("web"), {"Action": "deny"})
         self.assertEqual(self.intentions(), {"web": ("deny", {"of": "web"})})
 
+    def test_permissionsWithOwnMetadata(self):
+        """Permissions are refused if the write asks to keep metadata that could not be stored beside them."""
+        self.ask("PUT", "/v1/config", {"Kind": "service-defaults", "Name": "db", "Protocol": "http"})
+        self.ask("DELETE", EXACT.format("shop"))
+        response = self.cluster.leader().ask(
+            "PUT", EXACT.format("web"), {"Permissions": [ONE_PATH], "Meta": {"of": "web"}}
+        )
+        self.assertEqual((response.status, "their own metadata" in response.text), (400, True))
+
     def test_permissionsReplaceOwnMetadata(self):
         """Permissions can be written to the only intention with metadata, as in Consul."""
         self.ask("PUT", "/v1/config", {"Kind": "service-defaults", "Name": "db", "Protocol": "http"})
