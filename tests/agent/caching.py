@@ -62,6 +62,7 @@ class CachedServer(Served):
             600.0,
             Budget(),
             lambda token: False,
+            lambda token: False,
         )
 
     def register(self, node: str, service: str = "web", port: int = 80, **more: Any) -> None:

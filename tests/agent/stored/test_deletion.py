@@ -77,7 +77,7 @@ class DeletionTests(SynchronousTestCase):
             Deferred() if request.options.min_query_index else ReadResponse(5, ())
         )
         cache = AgentCache(
-            door, CACHED, self.clock, Random(1), FetchLimits(), 300, 600, Budget(), never, self.responses
+            door, CACHED, self.clock, Random(1), FetchLimits(), 300, 600, Budget(), never, never, self.responses
         )
         reading = cache.call(HEALTH, WEB, Context(source=source))
         self.settle()

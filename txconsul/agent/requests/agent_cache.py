@@ -88,7 +88,6 @@ class AgentCache:
 
     @ivar counts: see L{Cache}.
     @ivar on_unavailable: called with the datacenter of each fetch that has failed without a refusal.
-    @ivar has_expired: returns whether a token is known to have expired.
     """
 
     _log = Logger("txconsul.cache")
@@ -104,6 +103,7 @@ class AgentCache:
         max_query_time: float,
         budget: Budget,
         is_proxy_token: Callable[[str], bool],
+        has_expired: Callable[[str], bool],
         stored: StoredResponses | None = None,
     ) -> None:
         """
@@ -111,6 +111,7 @@ class AgentCache:
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that it waits at most.
         @param is_proxy_token: whether a registered proxy uses a token. What it has read is never evicted.
+        @param has_expired: whether a token is known to have expired.
         @param stored: the responses that outlast a restart; None if the agent stores none.
         """
         self._door = door
@@ -120,6 +121,7 @@ class AgentCache:
         self._max_query_time = max_query_time
         self._budget = budget
         self._is_proxy_token = is_proxy_token
+        self._has_expired = has_expired
         self._numbers = count()
         self._watches = ExpectedWatches(clock, budget)
         self._slices = TimeSlicer(clock)
@@ -139,7 +141,6 @@ class AgentCache:
             stored.on_dropped = self._on_stored_dropped
         self._closed = False
         self.on_unavailable: Callable[[str], object] = lambda datacenter: None
-        self.has_expired: Callable[[str], bool] = lambda token: False
         self._driver = Driver(
             self._core,
             clock,
@@ -411,7 +412,7 @@ class AgentCache:
     def _on_token_changed(self, entry: CacheEntry) -> None:
         """The permissions of an entry's token have changed. Its end needs no server."""
         token = entry.request[2].token
-        if self.has_expired(token) or (self._stored is not None and self._stored.responses.has_expired(token)):
+        if self._has_expired(token) or (self._stored is not None and self._stored.responses.has_expired(token)):
             self._core.remove(entry, ACLNotFound())
         self._refetch(entry)
 

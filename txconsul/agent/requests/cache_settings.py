@@ -42,6 +42,7 @@ def agent_cache(
     rng: Random,
     budget: Budget,
     is_proxy_token: Callable[[str], bool],
+    has_expired: Callable[[str], bool],
     stored: StoredResponses | None = None,
 ) -> AgentCache:
     """Create the cache of an agent from its configuration."""
@@ -55,6 +56,7 @@ def agent_cache(
         configuration.max_query_time,
         budget,
         is_proxy_token,
+        has_expired,
         stored,
     )
 

@@ -75,7 +75,11 @@ class RequestParts:
             LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
 
         responses = self._make_stored_responses(basic, cluster) if basic.stored.is_enabled else None
-        self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has, responses)
+        tokens = self.context.token_resolver if self.server is None else self.server.context.acl.primary_tokens
+        self._remote_tokens = tokens if isinstance(tokens, RemoteTokenResolver) else None
+        self.cache = agent_cache(
+            configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has, self._has_expired, responses
+        )
         self.proxy_tokens.on_unused = self.cache.release_token
         basic.local.service_changed = self.proxy_tokens.service_changed  # until RegisteredProxies passes it on
         measure(self.cache, basic.metrics)
@@ -109,6 +113,10 @@ class RequestParts:
         if isinstance(tokens := self.context.token_resolver, RemoteTokenResolver):
             await tokens.update_stored(token)
 
+    def _has_expired(self, token: str) -> bool:
+        """Return whether a cached token has expired. A server that stores the tokens finds that in its own state."""
+        return self._remote_tokens is not None and self._remote_tokens.has_expired(token)
+
     def _report_first_use(
         self, resolver: RemoteTokenResolver, basic: BasicParts, cluster: ClusterParts, accessor: str
     ) -> None:
@@ -129,10 +137,8 @@ class RequestParts:
             back, self.delegate.door, cluster.routing.router, cluster.pools, basic.clock, rng, primary
         )
         contact.setServiceParent(basic.parent)
-        tokens = self.context.token_resolver if self.server is None else self.server.context.acl.primary_tokens
-        if isinstance(tokens, RemoteTokenResolver):
-            back.listen(tokens.expire_all)
-            self.cache.has_expired = tokens.has_expired
+        if self._remote_tokens is not None:
+            back.listen(self._remote_tokens.expire_all)
         self.cache.on_unavailable = back.report_failure
         back.listen(self.cache.retry_now)
         self.delegate.door.on_long_pause = back.report_failure
