@@ -46,6 +46,8 @@ LONG_FAULT_SECONDS = (60.0, 150.0)
 ABSENT_PRIMARY_SHARE = 0.25
 #: The share of the others that end with changes of the primary.
 CHANGING_PRIMARIES_SHARE = 0.15
+#: Seconds within which the clients' last writes arrive, also those that failed for them. The operator waits for that.
+LATE_WRITE_SECONDS = 30.0
 CLIENTS = (LocalClient, RemoteClient, FailoverClient, ReplicatedWriter, MeshClient)
 
 
@@ -154,6 +156,8 @@ class DatacentersWorld:
         elif rng.random() < CHANGING_PRIMARIES_SHARE:
             for client in clients:
                 client.stop()
+            if clients:
+                await federation.sleep(LATE_WRITE_SECONDS)
             await ChangingPrimaries(federation, rng, self.trace, backups).run()
             for check in (partial(check_replicated, federation), self._check_mesh):
                 await federation.eventually("federation_converges", check)
