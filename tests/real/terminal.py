@@ -7,7 +7,7 @@ import select
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -52,12 +52,25 @@ class InteractiveShell:
         """Return the process group that has the terminal."""
         return os.tcgetpgrp(self._file)
 
+    def waits_for_input(self, path: Path) -> bool:
+        """Return whether a process of the shell's session sleeps with this file as its standard input."""
+        for pid in self._processes():
+            with suppress(OSError):
+                if path.samefile(f"/proc/{pid}/fd/0") and "State:\tS" in Path(f"/proc/{pid}/status").read_text():
+                    return True
+        return False
+
     def close(self) -> None:
         """Kill all processes of the shell's session."""
-        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        for pid in self._processes():
             with suppress(OSError):
-                if os.getsid(pid) == self._process.pid:
-                    os.kill(pid, signal.SIGKILL)
+                os.kill(pid, signal.SIGKILL)
         os.close(self._file)
         self._process.kill()
         self._process.wait()
+
+    def _processes(self) -> Iterator[int]:
+        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+            with suppress(OSError):
+                if os.getsid(pid) == self._process.pid:
+                    yield pid

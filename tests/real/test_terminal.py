@@ -67,9 +67,14 @@ class TerminalTests(ProcessTestCase):
         shell.type("n\n")
         shell.wait_for("key n")
 
+    def wait_for_read(self, shell: InteractiveShell, text: str) -> None:
+        """Wait until the job has printed a text and reads C{go}. dash misses a signal just before that read."""
+        shell.wait_for(text)
+        self.comes(lambda: shell.waits_for_input(self.directory / "go"), True)
+
     def press(self, shell: InteractiveShell, key: str) -> None:
         """Press a control key while the job works, and wait for its echo, which follows the signal."""
-        shell.wait_for("working")
+        self.wait_for_read(shell, "working")
         shell.type(key)
         shell.wait_for("^" + chr(ord(key) + 64))
 
@@ -157,7 +162,7 @@ class TerminalTests(ProcessTestCase):
         job = f"trap 'exit 7' TERM; trap 'echo cleaning >&2; read _ <go' INT; {WORK}"
         shell = self.shell(ENDLESS_LOCK, "bash script", job, script="RUN; true")
         self.press(shell, CTRL_C)
-        shell.wait_for("cleaning")
+        self.wait_for_read(shell, "cleaning")
         self.ask("PUT", f"/v1/session/destroy/{self.ask('GET', '/v1/session/list').json()[0]['ID']}")
         shell.wait_for(ENDED)
 
@@ -188,6 +193,6 @@ class TerminalTests(ProcessTestCase):
         fill = "dd if=/dev/zero of=/dev/stdout bs=1 oflag=nonblock"
         job = f"trap 'echo told >&2; exit' TERM; {fill}; {WORK}"
         shell = self.shell(LOCK.replace("-child-exit-code", "-verbose"), "RUN | cat go", job)
-        shell.wait_for("working")
+        self.wait_for_read(shell, "working")
         self.ask("PUT", f"/v1/session/destroy/{self.ask('GET', '/v1/session/list').json()[0]['ID']}")
         shell.wait_for("told")
