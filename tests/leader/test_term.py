@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from unittest.mock import Mock
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
@@ -167,6 +167,20 @@ class RenewalTests(SynchronousTestCase):
         done = self.renew()
         self.clock.pump([1] * 8)
         self.failureResultOf(done, NotYetWritten)
+
+    def test_createdAfterError(self):
+        """A session expires also if it is committed long after its client was told that most disks are full."""
+        entries, propose = [], self.consensus.propose
+        self.consensus.propose = lambda *entry: entries.append(entry) or fail(NoSpaceAtOthers())
+        request = SessionRequest(op="create", session=Session(node="n", ttl="10s"))
+        self.failureResultOf(self.served.call("Session.Apply", request), NoSpaceAtOthers)
+        self.consensus.propose = propose
+        self.clock.advance(100)
+        self.session = self.successResultOf(propose(*entries[0]))
+        self.clock.advance(19)
+        self.assertTrue(self.lives())
+        self.clock.advance(1)
+        self.assertFalse(self.lives())
 
     def test_renewedAfterRefusal(self):
         """A session stays if it is renewed after its end was refused, as during a transfer that fails."""

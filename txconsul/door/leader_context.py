@@ -26,6 +26,9 @@ class SessionTimers(Protocol):
     def renew(self, session: Session) -> None:
         """Restart the TTL of a session; nothing happens for a session without one."""
 
+    def expect(self, session: Session) -> None:
+        """Start the TTL of a proposed session if it is created later."""
+
     def is_expiring(self, session_id: str) -> bool:
         """Return whether the end of an expired session is proposed, so that a renewal could not prevent it."""
 

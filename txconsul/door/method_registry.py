@@ -306,6 +306,8 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     @ivar follow_up: C{(server, request) -> Deferred | None}: commits what must follow the applied command. The reply
         waits for it. It continues if the caller cancels.
     @ivar after: C{(request, result, leader) -> value}: makes the reply when the request is committed.
+    @ivar undecided: C{(request, leader)}: called instead of C{after} if the caller gets an error, although this leader
+        may still commit the request: see L{txconsul.errors.NoSpaceAtOthers}.
     @ivar visible: C{(value, authorizer) -> steps}: these return what of the reply the token may read.
     @ivar refusal: the prefix of the error for a command that the state refused; empty for no prefix.
     @ivar rule: L{Rule.PRIMARY} for what all datacenters share.
@@ -319,6 +321,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     before: Callable[[Store, Declared], list[tuple[Command, Record]]] | None = None
     follow_up: Callable[[ServerContext, Any], Deferred[None] | None] | None = None
     after: Callable[[Any, Any, LeaderContext], Outcome] | None = None
+    undecided: Callable[[Any, LeaderContext], None] | None = None
     refusal: str = ""
     rule: Rule = Rule.WRITE
     visible: Callable[[Outcome, Authorizer], Steps[Outcome]] | None = None

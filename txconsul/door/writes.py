@@ -16,7 +16,7 @@ from txconsul.door.pending_writes import RECORDED, PendingWrite
 from txconsul.door.retries import Hold, Retry, RouteAgain
 from txconsul.door.server_context import ServerContext
 from txconsul.driver import TimeSlicer
-from txconsul.errors import InvalidRequest, NoLeader, RequestRefused
+from txconsul.errors import InvalidRequest, NoLeader, NoSpaceAtOthers, RequestRefused
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -149,6 +149,8 @@ class _Write(msgspec.Struct, eq=False):
         self.writes.pending_bytes -= self.size
         if self.pending is not None:
             self.writes.server.leader.pending.remove(self.pending)
+        if self.endpoint.undecided is not None and isinstance(error, NoSpaceAtOthers):
+            self.endpoint.undecided(self.command, self.writes.server.leader)
         if self.done is not None:
             self._reply_after(fail(error))
 

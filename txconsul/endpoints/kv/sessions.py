@@ -79,8 +79,20 @@ def _set_timer(request: SessionRequest, result: object, leader: LeaderContext) -
     return request.session.id
 
 
+def _expect_session(request: SessionRequest, leader: LeaderContext) -> None:
+    """Let a session expire also if it is created after its client has got an error."""
+    if request.op == "create":
+        leader.timers.expect(request.session)
+
+
 @write(
-    "Session.Apply", SessionRequest, Command.SESSION, after=_set_timer, refusal="apply failed", timer="session.apply"
+    "Session.Apply",
+    SessionRequest,
+    Command.SESSION,
+    after=_set_timer,
+    undecided=_expect_session,
+    refusal="apply failed",
+    timer="session.apply",
 )
 def apply(
     store: Store, request: SessionRequest, authorizer: Authorizer, leader: LeaderContext

@@ -27,6 +27,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.query import ITSELF
+from txconsul.state.db import watches
 from txconsul.state.store import Store
 
 #: How many TTLs a session lives without being renewed.
@@ -61,6 +62,7 @@ class SessionTTL(Service):
         #: For sessions that could not be destroyed, the pause after the next failure.
         self._failures: dict[str, int] = {}
         self._expiring: set[str] = set()
+        self._expected: dict[str, watches.Wait] = {}
         self._alarm = Alarm(clock, self._expire_due)
         self._job = Job("session_expiry", clock.seconds)
         self.jobs = [self._job]
@@ -83,6 +85,8 @@ class SessionTTL(Service):
         self._heap.clear()
         self._failures.clear()
         self._expiring.clear()
+        while self._expected:
+            self._store.watches.cancel(self._expected.popitem()[1])
         self._alarm.cancel()
         super().stopService()
 
@@ -92,6 +96,16 @@ class SessionTTL(Service):
         if self.running and ttl > 0:
             self._end_attempts(session.id)
             self._set_deadline(session.id, self._clock.seconds() + ttl * TTL_MULTIPLIER)
+
+    def expect(self, session: Session) -> None:
+        """Start the timer of a proposed session if it is created later."""
+
+        def created() -> None:
+            del self._expected[session.id]
+            self.renew(session)
+
+        if self.running:
+            self._expected[session.id] = self._store.watches.wait([watches.session(session.id)], created)
 
     def is_expiring(self, session_id: str) -> bool:
         """Return whether the end of a session is proposed, and may still be committed."""
