@@ -338,14 +338,18 @@ class AgentsWorld:
 
     def _has_rejoined(self, agent: MemoryAgent) -> bool:
         """
-        Whether an agent is alive for all of its datacenter, and votes if it should. After a move or a removal, that can
-        take more than a minute, in which findings are true.
+        Whether an agent is alive for all of its datacenter, and has its place in the Raft group. After a move or a removal,
+        that can take more than a minute, in which findings are true.
         """
         others = [other for other in self.cluster.agents.values() if datacenter_of(other) == datacenter_of(agent)]
         if agent.agent is None or any(missing_members(other, [agent]) for other in others):
             return False
-        should_vote = agent.is_server and not agent.configuration.get("read_replica")
-        return not should_vote or agent.agent.server.consensus.has_vote
+        if not agent.is_server:
+            return True
+        consensus = agent.agent.server.consensus
+        if agent.configuration.get("read_replica"):
+            return any(server.id == agent.node_id for server in consensus.configuration.servers)
+        return consensus.has_vote
 
     def _check_events(self) -> None:
         """Check that the clients that follow KV events got every event of the Raft log."""
