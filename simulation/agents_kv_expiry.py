@@ -163,4 +163,4 @@ class ExpiringKeysClient(WorkloadClient):
         consensus = leader.agent.server.consensus
         (before, applied), self._last_leader = self._last_leader, (leader, consensus.applied_index)
         commits = consensus.applied_index > applied or consensus.last_index == consensus.applied_index
-        return leader is before and consensus.lease_valid() and commits and not leader.disk.full
+        return leader is before and consensus.has_newest_state() and commits and not leader.disk.full

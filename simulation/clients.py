@@ -157,7 +157,7 @@ class RaftClient:
     def _read_by_lease(self, server: SimulatedServer, key: str) -> None:
         assert server.consensus is not None
         floor = self._world.facts.floor(key)
-        if server.consensus.lease_valid():
+        if server.consensus.has_newest_state():
             self._check_read(server, "lease", key, floor, server.machine.place(key))
 
     def _check_read(self, server: SimulatedServer, how: str, key: str, floor: tuple[int, int], place: Place) -> None:

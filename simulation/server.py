@@ -242,7 +242,7 @@ class SimulatedServer(Observer):
         snapshots = self.disk.snapshots
         invariants.leader_completeness(world.facts, self.id, term, self._log, snapshots[0][0].index if snapshots else 0)
         leases = {
-            other.id: (other.consensus.term, other.consensus.lease_valid())
+            other.id: (other.consensus.term, other.consensus.has_newest_state())
             for other in world.servers.values()
             if other is not self and other.leads and other.consensus is not None
         }

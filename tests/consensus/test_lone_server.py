@@ -169,7 +169,7 @@ class LoneServerTests(SynchronousTestCase):
         """Without other servers, a read needs no confirmation."""
         self.propose(b"x")
         self.assertIsNone(self.consensus.verify())
-        self.assertTrue(self.consensus.lease_valid())
+        self.assertTrue(self.consensus.has_newest_state())
 
     def test_barrier(self) -> None:
         """A barrier fires when everything before it is applied."""
@@ -389,7 +389,7 @@ class LoneServerTests(SynchronousTestCase):
         self.assertEqual((consensus.leader_id, consensus.stats(), consensus.is_leader), ("", {}, False))
         self.failureResultOf(consensus.propose(b"y"), NoLeader)
         self.failureResultOf(consensus.snapshot(), Unavailable)
-        self.assertFalse(consensus.lease_valid())
+        self.assertFalse(consensus.has_newest_state())
         consensus.unreachable("b")
         self.clock.advance(0.1)
         self.assertTrue(consensus.is_leader)

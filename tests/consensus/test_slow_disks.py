@@ -208,7 +208,7 @@ class EvenDisksTests(_GroupTestCase):
         for host in self.followers[1:]:
             take(host, 0.001, FOR_GOOD)
         self.assertNoResult(self.write(PATIENCE_SECONDS + 1.0))
-        self.assertTrue(self.first.consensus.lease_valid())
+        self.assertTrue(self.first.consensus.has_newest_state())
 
 
 class FiveEvenDisksTests(EvenDisksTests):
@@ -246,7 +246,7 @@ class FullDisksTests(_GroupTestCase):
         self.fill_all()
         self.first.consensus.propose(b"x").addErrback(lambda failure: failure.trap(DiskFull, NoSpaceAtOthers))
         self.assertEqual(self.warnings(10 * TIMING.election), [])
-        self.assertTrue(self.first.consensus.lease_valid())
+        self.assertTrue(self.first.consensus.has_newest_state())
 
     def test_readsBlocked(self) -> None:
         """A new leader that can neither commit its last command nor serve reads without it steps down."""
@@ -257,7 +257,7 @@ class FullDisksTests(_GroupTestCase):
         self.fill_all()
         while not successor.consensus.is_leader and self.clock.now < 5.0:
             self.clock.advance(0.02)
-        self.assertFalse(successor.consensus.lease_valid())
+        self.assertFalse(successor.consensus.has_newest_state())
         (warning,) = self.warnings(4.9 * TIMING.election)
         self.assertIn("full disks keep this leader from serving reads", warning)
         self.assertFalse(successor.consensus.is_leader)

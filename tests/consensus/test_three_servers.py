@@ -54,7 +54,7 @@ class ThreeServersTests(SynchronousTestCase):
         contact = consensus.last_contact()
         assert contact is not None
         self.assertTrue(0 < contact < 0.3)
-        self.assertFalse(consensus.lease_valid())
+        self.assertFalse(consensus.has_newest_state())
 
     def test_verify(self) -> None:
         """The other servers confirm the leadership; without them, the check fails."""
@@ -215,7 +215,7 @@ class ThreeServersTests(SynchronousTestCase):
             waiting = leader.consensus.verify()
             assert waiting is not None
             waiting.addCallback(lambda _: seen.append(list(leader.machine.words)))
-            if leader.consensus.lease_valid():
+            if leader.consensus.has_newest_state():
                 seen.append(list(leader.machine.words))
         self.clock.advance(2.0)
         self.successResultOf(restored)

@@ -96,7 +96,7 @@ class Committing:
         """Return the configured result."""
         return self.leased
 
-    def lease_valid(self) -> bool:
+    def has_newest_state(self) -> bool:
         """Return the configured result."""
         return self.leased
 
@@ -163,6 +163,9 @@ class Timers:
     def renew(self, session: Session) -> None:
         """Remember."""
         self.renewed.append(session.id)
+
+    def expect(self, session: Session) -> None:
+        """No session is created later."""
 
     def is_expiring(self, session_id: str) -> bool:
         """No session expires."""

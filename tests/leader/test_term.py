@@ -138,7 +138,7 @@ class RenewalTests(SynchronousTestCase):
 
     def test_withLease(self):
         """A leader with a lease responds at once, also while entries wait to be applied."""
-        self.consensus.lease_valid, self.consensus.unverified = lambda: False, Deferred()
+        self.consensus.has_newest_state, self.consensus.unverified = lambda: False, Deferred()
         self.assertEqual(len(self.renew().value), 1)
 
     def test_failsAfterStop(self):

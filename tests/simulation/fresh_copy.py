@@ -110,7 +110,7 @@ class _LeadingConsensus:
     def __getattr__(self, name):
         return getattr(self._consensus, name)
 
-    def lease_valid(self):
+    def has_newest_state(self):
         return True
 
 

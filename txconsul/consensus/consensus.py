@@ -171,7 +171,7 @@ class Consensus(RaftRunner):
         self._measures.verifications += 1
         if not self.is_leader:
             return fail(NoLeader())
-        if self.core.members.is_alone(self.id) and self.lease_valid():
+        if self.core.members.is_alone(self.id) and self.has_newest_state():
             return None
         try:
             ticket = self.core.read(self._seconds())

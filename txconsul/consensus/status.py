@@ -163,7 +163,7 @@ class ConsensusStatus:
         """Whether this server leads and no other can have been elected, even if entries wait to be applied."""
         return self.is_leader and self.core.lease_valid(self._seconds())
 
-    def lease_valid(self) -> bool:
+    def has_newest_state(self) -> bool:
         """
         Whether this server's state is the newest, judging only by its clock: it leads, no other server can have been
         elected, and everything known to be committed is applied.

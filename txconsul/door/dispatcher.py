@@ -305,7 +305,7 @@ class Door:
             raise NotCaughtUp()
         options = request.options
         consensus = self._server.consensus
-        if options.require_consistent or not (options.allow_stale or consensus.lease_valid()):
+        if options.require_consistent or not (options.allow_stale or consensus.has_newest_state()):
             started = self._seconds()
             waiting = consensus.verify()
             if waiting is None:

@@ -110,8 +110,8 @@ class RaftAccess(Protocol):
     def has_lease(self) -> bool:
         """Whether this server leads and no other can have been elected, even if entries wait to be applied."""
 
-    def lease_valid(self) -> bool:
-        """Whether no other leader can exist at this moment."""
+    def has_newest_state(self) -> bool:
+        """Whether this server has the lease, and has applied everything that is committed."""
 
     def replaced_index(self, since: float) -> int:
         """Return the index of the snapshot that has replaced the state since a time; 0 if none has."""

@@ -108,7 +108,7 @@ def read_index(
             raise NotReadyForConsistentReads()
         return ReadIndex(index=consensus.applied_index, term=term)
 
-    waiting = consensus.verify() if request.consistent or not consensus.lease_valid() else None
+    waiting = consensus.verify() if request.consistent or not consensus.has_newest_state() else None
     return applied_entry() if waiting is None else waiting.addCallback(applied_entry)
 
 
