@@ -338,8 +338,8 @@ class AgentsWorld:
 
     def _has_rejoined(self, agent: MemoryAgent) -> bool:
         """
-        Whether an agent is alive for all of its datacenter, and has its place in the Raft group. After a move or a removal,
-        that can take more than a minute, in which findings are true.
+        Whether an agent is alive for all of its datacenter, and has its place in the Raft group. After a move or a
+        removal, that can take more than a minute, in which findings are true.
         """
         others = [other for other in self.cluster.agents.values() if datacenter_of(other) == datacenter_of(agent)]
         if agent.agent is None or any(missing_members(other, [agent]) for other in others):
