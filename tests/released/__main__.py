@@ -12,7 +12,7 @@ from twisted.trial.reporter import TextReporter
 
 from tests.real.process import ProcessTestCase, until
 from tests.released import additions
-from tests.released.agents import SECURED_HOSTS, FederatedServer, PlainServer, SecuredAgents
+from tests.released.agents import SECURED_HOSTS, ConfiguredServer, FederatedServer, PlainServer, SecuredAgents
 from tests.released.offered import record_names
 from tests.released.releases import DATA, pack, read_requests, releases, unpack, write_requests
 from tests.released.responses import with_response
@@ -48,6 +48,20 @@ class Recording(ProcessTestCase):
             requests.append({"method": "GET", "path": path, "after_restore": after_restore})
         write_requests(self.folder, [with_response(server, request) for request in requests])
         server.command("snapshot", "save", str(self.folder / "backup.snap"))
+
+    def configured(self) -> None:
+        """Found a cluster that finds another one's archive, and let it run its handlers and save a snapshot."""
+        server = ConfiguredServer(self)
+        server.backups.mkdir(parents=True)
+        shutil.copy(self.folder / "backup.snap", server.spared)
+        process = server.start()
+        self.ask("PUT", "/v1/kv/watched", b"recorded")
+        self.comes(lambda: server.handled("changes"), [b"recorded"])
+        self.comes(server.tags, ["recorded"])
+        first = until(lambda: server.archives() - {server.spared}, lambda: process.output)
+        until(lambda: not first & server.archives(), lambda: process.output)
+        self.stopped(process)
+        pack(self.data, self.folder / "configured.tar.gz")
 
     def secured(self) -> None:
         """Start a secured server, and invite a client agent with a service of the mesh."""
@@ -119,7 +133,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         folder, result = Path(directory, "release"), TextReporter()
         folder.mkdir()
-        for step in ("plain", "secured", "federated"):
+        for step in ("plain", "configured", "secured", "federated"):
             Recording(step, folder).run(result)
         if not result.wasSuccessful():
             result.done()

@@ -6,7 +6,9 @@ import json
 import re
 import socket
 import subprocess
+from base64 import b64decode
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from tests.cli.invoking import invoke
@@ -112,6 +114,47 @@ class PlainServer:
     def command(self, *words: str) -> str:
         """Run a command with the management token, and return its output."""
         return _command(self._case, *self._access, *words)
+
+
+class ConfiguredServer:
+    """A server with scheduled snapshots, two watches of a key, and a service whose tags may be overridden."""
+
+    _HOST = "127.0.28.40"
+
+    def __init__(self, case: ProcessTestCase) -> None:
+        self._case = case
+        self.backups = case.data / "backups"
+        #: The archive of a lost cluster.
+        self.spared = self.backups / "consul-dc1-20260131T120000Z.snap"
+        _reserve(case, self._HOST)
+
+    def start(self, tag: str = "recorded", token: str = "recorded") -> Process:
+        """Start the server, and wait until it leads. @param token: of the watches."""
+        watch = {"type": "key", "key": "watched", "token": token}
+        return self._case.started(
+            bind_addr=self._HOST,
+            data_dir=str(self._case.data / "server"),
+            server_rejoin_age_max="876000h",
+            services=[{"name": "tagged", "tags": [tag], "enable_tag_override": True}],
+            snapshot_agent={"snapshot": {"interval": "1s", "retain": 1}, "local_storage": {"path": str(self.backups)}},
+            watches=[
+                {**watch, "args": ["sh", "-c", "cat >>changes"], "repeat_at_start": False},
+                {**watch, "args": ["sh", "-c", "cat >>results"]},
+            ],
+        )
+
+    def archives(self) -> set[Path]:
+        """Return the archives that are verified."""
+        return {*self.backups.glob("*.snap")}
+
+    def tags(self) -> list[str]:
+        """Return the tags of the service in the catalog."""
+        return [tag for row in self._case.ask("GET", "/v1/catalog/service/tagged").json() for tag in row["ServiceTags"]]
+
+    def handled(self, name: str) -> list[bytes]:
+        """Return the values that a handler has got. @param name: C{changes} or C{results}."""
+        file = self._case.directory / name
+        return [*map(b64decode, re.findall(r'"Value": ?"(.*?)"', file.read_text() if file.exists() else ""))]
 
 
 class SecuredAgents:

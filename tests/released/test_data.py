@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.real.process import ProcessTestCase, until
-from tests.released.agents import SECURED_HOSTS, FederatedServer, PlainServer, SecuredAgents
+from tests.released.agents import SECURED_HOSTS, ConfiguredServer, FederatedServer, PlainServer, SecuredAgents
 from tests.released.releases import DATA, for_each, read_requests, releases, unpack
 from tests.released.responses import differences
 
@@ -45,6 +45,37 @@ class PlainDataTests(ProcessTestCase):
     def compare(self, server: PlainServer, requests: list[dict[str, Any]]) -> None:
         """Wait until all responses are the recorded ones."""
         until(lambda: not differences(server, requests), lambda: "\n".join(differences(server, requests)))
+
+
+@for_each(releases(since=(0, 11, 0)))
+class ConfiguredDataTests(ProcessTestCase):
+    """A server remembers what its configuration has caused."""
+
+    def server(self, release: Path) -> ConfiguredServer:
+        """Return the server, which is not started yet."""
+        unpack(release / "configured.tar.gz", self.data)
+        return ConfiguredServer(self)
+
+    def check_sparedArchive(self, release: Path) -> None:
+        """It deletes its own old archives, but not the one that it found when it was founded."""
+        server = self.server(release)
+        recorded = server.archives()
+        server.start()
+        self.comes(lambda: server.archives() & recorded, {server.spared})
+
+    def check_editedTags(self, release: Path) -> None:
+        """It notices that the tags in its file were edited, and replaces those in the catalog."""
+        server = self.server(release)
+        server.start(tag="edited")
+        self.comes(server.tags, ["edited"])
+
+    def check_watchWithNewToken(self, release: Path) -> None:
+        """A watch with another token does not repeat what its handler has got."""
+        server = self.server(release)
+        server.start(token="new")
+        self.comes(lambda: server.handled("results"), [b"recorded"])
+        self.ask("PUT", "/v1/kv/watched", b"new")
+        self.comes(lambda: server.handled("changes"), [b"new"])
 
 
 @for_each(releases(since=(0, 3, 0)))
