@@ -546,7 +546,7 @@ OPERATIONS = {
             body={"Description": str},
             returns=ACLToken,
         ),
-        Usage("DELETE acl/token/{id}", "Deletes a token.", returns=bool),
+        Usage("DELETE acl/token/{id}", "Deletes a token. `X-Consul-Warning` says if it may return.", returns=bool),
         Usage("GET acl/policies", "Lists the policies, without their rules.", returns=list[ACLPolicyListStub]),
         *_acl_object("policy", "a policy", "id", ACLPolicy, ""),
         Usage("GET acl/policy/name/{name}", "Reads a policy by its name.", returns=ACLPolicy),

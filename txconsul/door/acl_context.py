@@ -134,6 +134,7 @@ class ACLContext:
     @ivar keeps_own_tokens: whether it was its own primary with ACLs, and does not follow the configured one yet.
     @ivar awaits_role: whether this server is starting, and its state will soon show whether it keeps its own tokens.
     @ivar replication_token: the secret for requests to the primary datacenter; empty for none.
+    @ivar initial_token: the secret in this server's C{acl.tokens.initial_management}; empty for none.
     @ivar reset_index: the index with which an operator allows a second bootstrap; 0 for none.
     @ivar forget_reset: deletes that index, so that it works only once.
     @ivar methods: the types of auth methods.
@@ -150,6 +151,7 @@ class ACLContext:
     keeps_own_tokens: Callable[[], bool] = lambda: False
     awaits_role: Callable[[], bool] = lambda: False
     replication_token: Callable[[], str] = str
+    initial_token: str = field(default="", repr=False)
     reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0)
     forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None)
     methods: AuthMethodTypes = field(default_factory=_NoMethods)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, Action, Render, RouteCall
+from txconsul.api.actions import API, Action, Render, RouteCall, V
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import gzip_meta_head, json_value, meta_head, text_response
 from txconsul.api.route_definition import (
@@ -44,6 +44,11 @@ from txconsul.records.acl.objects import ACLToken
 from txconsul.records.base import Record
 
 _CLONE = "/clone"
+_RETURN_WARNING = (
+    b"X-Consul-Warning: A server that has this token's secret in acl.tokens.initial_management creates the token again"
+    b" when it becomes the leader. Remove that setting from all servers and restart them, then check that the token is"
+    b" gone.\r\n"
+)
 
 
 # ---- what all have in common ----
@@ -86,7 +91,9 @@ def render_or_404(description: str) -> Render[ReadResponse[object]]:
     return render
 
 
-def delete_action(method: Method[R, object], what: str, build: Callable[[API, RouteCall], R]) -> Action:
+def delete_action(
+    method: Method[R, V], what: str, build: Callable[[API, RouteCall], R], render: Render[V] = render_true
+) -> Action:
     """
     The action that deletes an ACL object, with status 404 if it does not exist.
 
@@ -105,7 +112,7 @@ def delete_action(method: Method[R, object], what: str, build: Callable[[API, Ro
             translate_error(Failure()).raiseException()
         if type(result) is Deferred:
             result.addErrback(translate_error)
-        return render_result(api, result, call, render_true)
+        return render_result(api, result, call, render)
 
     return Action(serve)
 
@@ -229,6 +236,10 @@ def _delete_token(api: API, call: RouteCall) -> acl_requests.ACLTokenDeleteReque
     )
 
 
+def _render_deletion(api: API, call: RouteCall, reply: str) -> HTTPResponse:
+    return json_value(api.settings, True, call.pretty, _RETURN_WARNING if reply.endswith(tokens.MAY_RETURN) else b"")
+
+
 ROUTES = [
     Route(b"/v1/acl/bootstrap", {"PUT": Action(_serve_bootstrap)}),
     Route(b"/v1/acl/tokens", {"GET": reads(tokens.list_tokens, _list_request, meta_on_error=True)}),
@@ -239,7 +250,7 @@ ROUTES = [
         {
             "GET": reads(tokens.token, _token_request, _render_token, meta_on_error=True),
             "PUT": Action(_set_token),
-            "DELETE": delete_action(tokens.delete_token, "token", _delete_token),
+            "DELETE": delete_action(tokens.delete_token, "token", _delete_token, _render_deletion),
         },
     ),
 ]

@@ -68,6 +68,10 @@ W = TypeVar("W", bound=WriteRequest)
 _TOKENS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
 #: The start of the error for a second bootstrap.
 BOOTSTRAP_REFUSED = "ACL bootstrap no longer allowed"
+#: The description of the token that the leader creates from C{acl.tokens.initial_management}.
+INITIAL_DESCRIPTION = "Initial Management Token"
+#: Ends the reply to the deletion of that token. Agents of Consul and of older releases ignore the reply.
+MAY_RETURN = " initial_management"
 
 
 async def propose(server: ServerContext, command: Command, request: Record, action: str) -> Any:
@@ -337,7 +341,7 @@ def call_in_primary(server: ServerContext, method: Method[W, Result], request: W
     reply=str,
 )
 async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, authorizer: Authorizer) -> str:
-    """Delete a token; the reply is its accessor ID."""
+    """Delete a token; the reply is its accessor ID, followed by L{MAY_RETURN} if a leader may create it again."""
     authorizer.require("write", "acl")
     accessor = request.token_id
     if not UUID_TEXT.fullmatch(accessor):
@@ -355,4 +359,16 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
         raise ACLNotFound("token does not exist: ACL not found")
     command = ACLTokenBatchDeleteRequest(token_ids=(accessor,))
     await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete")
-    return accessor
+    return accessor + MAY_RETURN if _may_return(server, stored) else accessor
+
+
+def _may_return(server: ServerContext, token: ACLToken) -> bool:
+    """
+    Return whether a server may have the token's secret in C{acl.tokens.initial_management}. The settings of other
+    servers are not known here, so the token's description is used for them.
+    """
+    if server.primary:
+        return False
+    if server.acl.initial_token and same_secret(token.secret_id, server.acl.initial_token):
+        return True
+    return token.description == INITIAL_DESCRIPTION and len(server.consensus.configuration.servers) > 1

@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 
 from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm
+from txconsul.endpoints.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.errors import InvalidRequest, error_text
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
@@ -31,8 +32,6 @@ from txconsul.state.acl.hashes import policy_hash, token_hash
 
 #: Seconds before a failed write is repeated.
 RETRY_SECONDS = 5.0
-#: Of the token that is made from C{acl.tokens.initial_management}.
-INITIAL_DESCRIPTION = "Initial Management Token"
 
 
 class ACLInitialization(Service):
@@ -128,3 +127,8 @@ class ACLInitialization(Service):
             else:
                 return
         await self._server.term.propose(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
+        self._log.warn(
+            "Created the management token {accessor} from acl.tokens.initial_management, since no token had that"
+            " secret. To delete it for good, first remove the setting from all servers and restart them",
+            accessor=token.accessor_id,
+        )

@@ -27,10 +27,10 @@ from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import objects
 from txconsul.endpoints.acl import tokens as token_methods
 from txconsul.endpoints.acl.changes import list_changes
+from txconsul.endpoints.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.errors import TxconsulError, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.leader.acl.initialization import INITIAL_DESCRIPTION
 from txconsul.leader.cluster_identity import ClusterIdentity, own_identity
 from txconsul.leader.replication import (
     Change,

@@ -4,7 +4,7 @@
 // writes it with only the edited fields replaced. If somebody else has changed one of these, the user decides.
 import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { APIError, read, url, write } from "../../data/api.js";
+import { APIError, read, send, url, write } from "../../data/api.js";
 import { ConflictNote } from "../../conflict.js";
 import { attempt, notify } from "../../dialog.js";
 import { Diff, reviewThenSave } from "../../text/diff.js";
@@ -85,9 +85,9 @@ function Conflict({ editor: { conflict, stored } }) {
 }
 
 // Leave a form whose object has changed, so that no page shows its old state.
-export function leave(to, note) {
+export function leave(to, note, kind) {
   clearCache();
-  notify(note);
+  notify(note, kind);
   go(to);
 }
 
@@ -142,9 +142,11 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
 // text: what follows from deleting the object.
 export function Delete({ editor: { dc, what, id, draft }, name, back, text, unavailable }) {
   const run = async () => {
-    await write("DELETE", url`/v1/acl/${what}/${id}?dc=${dc}`);
+    const response = await send(url`/v1/acl/${what}/${id}?dc=${dc}`, { method: "DELETE" });
+    const warning = response.headers.get("X-Consul-Warning");
     draft.done();
-    leave(back, `Deleted ${name}`);
+    if (warning) leave(back, `Deleted ${name}. ${warning}`, "warning");
+    else leave(back, `Deleted ${name}`);
   };
   return html`<${Action} dc=${dc} kind="quiet danger" needs=${ACL_WRITE} unavailable=${unavailable}
     question=${[`Delete ${name}?`, text, "Delete"]} run=${run}>Delete<//>`;
