@@ -40,6 +40,11 @@ class ListenAddress(msgspec.Struct, frozen=True):
         return bool(self.path)
 
     @property
+    def lacks_mode(self) -> bool:
+        """Whether it is a Unix socket that the agent makes, and no endpoint string has its permissions."""
+        return self.is_unix and ":mode=" not in self.description
+
+    @property
     def is_inherited(self) -> bool:
         """Whether the socket belongs to the parent process, and outlives the agent."""
         return self.description.startswith("systemd:")
@@ -63,7 +68,7 @@ class ListenAddress(msgspec.Struct, frozen=True):
         """
         if self.path:
             description = self.description or f"unix:{escape_endpoint(self.path)}"
-            return f"{description}:mode={unix_mode}" if unix_mode and ":mode=" not in description else description
+            return f"{description}:mode={unix_mode}" if unix_mode and self.lacks_mode else description
         return self.description or f"tcp:{self.port}:interface={escape_endpoint(self.host)}"
 
     def datagrams(self) -> str:

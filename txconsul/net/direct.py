@@ -258,7 +258,8 @@ class DirectNetwork:
                 _log.warn("replacing socket {path}", path=path)
                 os.unlink(path)
             bind_unix(listener, path)
-            os.chmod(path, int(named.get("mode", "666"), 8))
+            if "mode" in named:  # nobody can connect yet
+                os.chmod(path, int(named["mode"], 8))
             listener.listen(int(named.get("backlog", BACKLOG)))
             return self._start_port(listener, factory, path)
         except OSError as error:

@@ -32,6 +32,7 @@ from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX, ReactorNetwork
 from txconsul.system.sockets import limit_unsent_bytes, seconds_without_progress, set_datagram_buffers
+from txconsul.system.umask import mode_by_umask
 
 
 class TwistedNetwork(ReactorNetwork):
@@ -52,7 +53,7 @@ class TwistedNetwork(ReactorNetwork):
             interface = named.get("interface", "::" if kind == "tcp6" else "")
             return maybeDeferred(lambda: self._listen_tcp(interface, int(positional[0]), factory))
         if kind == "unix" and positional:
-            return maybeDeferred(lambda: self._listen_unix(positional[0], int(named.get("mode", "666"), 8), factory))
+            return maybeDeferred(self._listen_unix, positional[0], named.get("mode"), factory)
         listening: Deferred[IListeningPort] = self._below.listen(description, factory)
         return listening
 
@@ -72,11 +73,11 @@ class TwistedNetwork(ReactorNetwork):
         port.transport = _TCPConnection  # type: ignore[attr-defined]  # it is a tcp.Port
         return port
 
-    def _listen_unix(self, path: str, mode: int, factory: IProtocolFactory) -> IListeningPort:
+    def _listen_unix(self, path: str, mode: str | None, factory: IProtocolFactory) -> IListeningPort:
         with suppress(OSError):  # listening then fails, with the reason
             if stat.S_ISSOCK(os.stat(path).st_mode):
                 os.unlink(path)
-        port = _UnixPort(os.fsencode(path), factory, BACKLOG, mode, self.clock)
+        port = _UnixPort(os.fsencode(path), factory, BACKLOG, int(mode, 8) if mode else mode_by_umask(), self.clock)
         port.startListening()
         return port
 

@@ -22,6 +22,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.refusals import refused_certificates
 from txconsul.agent.links import TransportFileError, has_wan_link, make_links
 from txconsul.agent.listeners.dns import dns_settings
+from txconsul.agent.listeners.ports import default_mode_warning
 from txconsul.agent.local.check_settings import check_environment, check_limits
 from txconsul.agent.local.config_file_definitions import convert_definitions as configured_definitions
 from txconsul.agent.local.persistence import DefinitionFiles
@@ -172,6 +173,11 @@ def _check_socket_owner(configuration: AgentConfiguration, *_: object) -> None:
             raise ConfigurationError(f"unix_sockets.{key}: {key} {name!r} does not exist on this machine") from None
 
 
+def _check_socket_mode(configuration: AgentConfiguration, _: INetwork, warn: Callable[[str], object]) -> None:
+    if warning := default_mode_warning(configuration):
+        warn(warning)
+
+
 def _check_file_path(key: str, path: str, data_dir: str) -> None:
     """
     @param path: empty if the key is not set.
@@ -251,6 +257,7 @@ _RULES: Rules = (
 )
 #: Rules that depend on files and users of the machine.
 _MACHINE_RULES: Rules = (
+    ((), _check_socket_mode),
     ((), _check_certificates),
     ((), _check_invitation),
     (("pid_file",), _check_pid_file),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import stat
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import maybeDeferred
@@ -16,6 +18,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.agent import UnixSockets
 from txconsul.interfaces import INetwork
 from txconsul.process import CannotStart
+from txconsul.system.umask import mode_by_umask
 
 if TYPE_CHECKING:
     from txconsul.agent.listeners.proxy_protocol import ProxyHeaders
@@ -55,8 +58,11 @@ class Ports:
 
             self._proxy_headers = self._proxy_headers or ProxyHeaders(self._balancers, self._network.clock)
             factory = self._proxy_headers.apply_to(factory)
+        # The mode is always named, since Twisted's endpoints, which a transport may use, would choose 0666.
+        has_default_mode = address.lacks_mode and not self._sockets.mode
+        mode = f"{mode_by_umask():03o}" if has_default_mode else self._sockets.mode
         try:
-            port = await self._network.listen(address.endpoint(self._sockets.mode), factory)
+            port = await self._network.listen(address.endpoint(mode), factory)
         except Exception as error:  # the parser of a plugin's endpoint string may raise anything
             raise _cannot_listen(protocol, address, error) from error
         self._open.append(port)
@@ -65,7 +71,7 @@ class Ports:
             if other is not address:
                 raise CannotStart(f"Failed to listen for {protocol} at {address}: it is the same socket as {other}")
         if address.path:
-            _change_owner(address.path, self._sockets)
+            _change_owner(address.path, self._sockets, has_default_mode)
         self._log.info("Listening for {what} on {address}", what=protocol, address=str(address))
 
     async def datagrams(self, protocol: str, address: ListenAddress, receiver: object) -> None:
@@ -100,16 +106,48 @@ def _cannot_listen(protocol: str, address: ListenAddress, error: Exception) -> C
     return CannotStart(f"Failed to listen for {protocol} at {address}: {reason}")
 
 
-def _change_owner(path: str, sockets: UnixSockets) -> None:
+def _default_mode(sockets: UnixSockets) -> int:
+    """Return the permissions of a socket without a configured mode. A configured group can always connect."""
+    return mode_by_umask() | (stat.S_IRGRP | stat.S_IWGRP if sockets.group else 0)
+
+
+def default_mode_warning(configuration: AgentConfiguration) -> str:
+    """Return a warning that names the Unix sockets without a configured mode, and what they get; empty for none."""
+    sockets = configuration.unix_sockets
+    addresses = (
+        *configuration.http_addresses,
+        *configuration.https_addresses,
+        *configuration.grpc_addresses,
+        *configuration.grpc_tls_addresses,
+    )
+    paths = [address.path for address in addresses if address.lacks_mode]
+    if sockets.mode or not paths:
+        return ""
+    mode = _default_mode(sockets)
+    group = f"the group {sockets.group}" if sockets.group else "the owner's group"
+    allowed = f"only the owner and {group}" if mode & stat.S_IWGRP else "only the owner"
+    return (
+        f"unix_sockets.mode is not set, so the umask of this process gives {', '.join(paths)} the mode {mode:04o}:"
+        f" {'every user' if mode & stat.S_IWOTH else allowed} can connect."
+        " For an Envoy or another client of another user, set unix_sockets.group and unix_sockets.mode"
+    )
+
+
+def _change_owner(path: str, sockets: UnixSockets, has_default_mode: bool) -> None:
     """
     Change the owner of a socket to the configured user and group, given by name or number.
 
+    @param has_default_mode: whether the group still needs its access. Any earlier, the agent's own group would get it.
     @raise CannotStart: the user or group does not exist, or the agent has no permission.
     """
-    if sockets.user or sockets.group:
-        owner, group = (int(name) if name.isdigit() else name or None for name in (sockets.user, sockets.group))
-        try:
-            shutil.chown(path, owner, group)  # type: ignore[arg-type]  # typeshed wants one of them
-        except (OSError, LookupError) as error:
-            reason = error.strerror if isinstance(error, OSError) else error.args[0]
-            raise CannotStart(f"unix_sockets.user and group, of {path}: {reason}") from error
+    user, group = (int(name) if name.isdigit() else name for name in (sockets.user, sockets.group))
+    try:
+        if sockets.group:
+            shutil.chown(path, group=group)
+            if has_default_mode:
+                os.chmod(path, _default_mode(sockets))
+        if sockets.user:
+            shutil.chown(path, user=user)
+    except (OSError, LookupError) as error:
+        reason = error.strerror if isinstance(error, OSError) else error.args[0]
+        raise CannotStart(f"unix_sockets.user and group, of {path}: {reason}") from error

@@ -425,4 +425,4 @@ class UnixSockets(Section, frozen=True, kw_only=True):
 
     user: str = setting("Name or ID of the sockets' owner.", "User")
     group: str = setting("Name or ID of the sockets' group.", "Group")
-    mode: str = setting("Permissions of the sockets, octal.", "Mode")
+    mode: str = setting("Permissions of the sockets, octal. Without it, the umask decides.", "Mode")
