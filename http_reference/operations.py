@@ -201,10 +201,16 @@ OPERATIONS = {
     ],
     "Catalog": [
         Usage(
-            "PUT catalog/register", "Writes a node, with a service and checks, to the catalog.", body=RegisterRequest
+            "PUT catalog/register",
+            "Writes a node, with a service and checks, to the catalog.",
+            "dc",
+            body=RegisterRequest,
         ),
         Usage(
-            "PUT catalog/deregister", "Removes a node, a service or a check from the catalog.", body=DeregisterRequest
+            "PUT catalog/deregister",
+            "Removes a node, a service or a check from the catalog.",
+            "dc",
+            body=DeregisterRequest,
         ),
         Usage("GET catalog/datacenters", "Lists the datacenters, the nearest first."),
         Usage("GET catalog/nodes", "Lists the nodes.", "filter node-meta near"),
@@ -513,18 +519,20 @@ OPERATIONS = {
         Usage(
             "POST peering/token",
             "Makes the token with which another cluster can become a peer.",
+            "dc",
             body={"PeerName": str, "Meta": dict[str, str], "ServerExternalAddresses": list[str]},
             returns={"PeeringToken": str},
         ),
         Usage(
             "POST peering/establish",
             "Becomes the peer of the cluster that made a token.",
+            "dc",
             body={"PeerName": str, "PeeringToken": str, "Meta": dict[str, str]},
             returns={},
         ),
-        Usage("GET peerings", "Lists the peerings.", "index wait", returns=list[ShownPeering]),
-        Usage("GET peering/{name}", "Reads a peering.", "index wait", returns=ShownPeering),
-        Usage("DELETE peering/{name}", "Ends a peering, and deletes what it imported."),
+        Usage("GET peerings", "Lists the peerings.", "dc index wait", returns=list[ShownPeering]),
+        Usage("GET peering/{name}", "Reads a peering.", "dc index wait", returns=ShownPeering),
+        Usage("DELETE peering/{name}", "Ends a peering, and deletes what it imported.", "dc"),
         Usage("GET exported-services", "Lists the exported services with their consumers."),
         Usage("GET imported-services", "Lists the services that peers export to this cluster."),
     ],
@@ -536,17 +544,20 @@ OPERATIONS = {
             returns=BootstrapToken,
         ),
         Usage("GET acl/tokens", "Lists the tokens.", "policy role authmethod servicename"),
-        Usage("PUT acl/token", "Creates a token.", body=ACLToken, returns=ACLToken),
+        Usage("PUT acl/token", "Creates a token.", "dc", body=ACLToken, returns=ACLToken),
         Usage("GET acl/token/self", "Reads the token of this request.", READ, returns=ACLToken),
         Usage("GET acl/token/{id}", "Reads a token by its accessor ID.", f"{READ} expanded", returns=ExpandedToken),
-        Usage("PUT acl/token/{id}", "Changes a token.", body=ACLToken, returns=ACLToken),
+        Usage("PUT acl/token/{id}", "Changes a token.", "dc", body=ACLToken, returns=ACLToken),
         Usage(
             "PUT acl/token/{id}/clone",
             "Creates a token with the permissions of another.",
+            "dc",
             body={"Description": str},
             returns=ACLToken,
         ),
-        Usage("DELETE acl/token/{id}", "Deletes a token. `X-Consul-Warning` says if it may return.", returns=bool),
+        Usage(
+            "DELETE acl/token/{id}", "Deletes a token. `X-Consul-Warning` says if it may return.", "dc", returns=bool
+        ),
         Usage("GET acl/policies", "Lists the policies, without their rules.", returns=list[ACLPolicyListStub]),
         *_acl_object("policy", "a policy", "id", ACLPolicy, ""),
         Usage("GET acl/policy/name/{name}", "Reads a policy by its name.", returns=ACLPolicy),
@@ -600,7 +611,7 @@ OPERATIONS = {
         Usage("GET status/peers", "Lists the addresses of the servers in Raft.", "dc"),
         Usage("GET operator/raft/configuration", "Lists the servers in Raft with their roles.", "dc stale"),
         Usage("DELETE operator/raft/peer", "Removes a server from Raft.", "dc id address", returns=None),
-        Usage("POST operator/raft/transfer-leader", "Makes another server the leader.", "id"),
+        Usage("POST operator/raft/transfer-leader", "Makes another server the leader.", "dc id"),
         Usage(
             "GET operator/autopilot/configuration",
             "Reads the settings of autopilot.",
@@ -624,7 +635,7 @@ OPERATIONS = {
         Usage(
             "GET operator/usage",
             "Counts nodes, services and instances.",
-            "global stale consistent index wait",
+            "dc global stale consistent index wait",
             returns=UsageByDatacenter,
         ),
         Usage("GET operator/features", "Lists the feature gates."),
@@ -633,7 +644,7 @@ OPERATIONS = {
         Usage(
             "GET operator/keyring",
             "Lists the gossip keys of each pool.",
-            "relay-factor local-only",
+            "dc relay-factor local-only",
             returns=list[KeyringResponse],
         ),
         Usage("POST operator/keyring", "Installs a gossip key on all members.", "relay-factor", KeyBody, None),
@@ -718,6 +729,7 @@ OPERATIONS = {
         Usage(
             "PUT internal/service-virtual-ip",
             "Sets the manual virtual addresses of a service.",
+            "dc",
             body=AssignServiceManualVIPsRequest,
             returns=AssignServiceManualVIPsResponse,
         ),

@@ -13,7 +13,16 @@ from msgspec.structs import replace
 from txconsul.api.actions import API, PARTITION, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
-from txconsul.api.route_definition import Route, calls, decode_path, options_of, read_body, reads, render_nothing
+from txconsul.api.route_definition import (
+    Route,
+    calls,
+    datacenter,
+    decode_path,
+    options_of,
+    read_body,
+    reads,
+    render_nothing,
+)
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import peering as methods
 from txconsul.errors import BadRequest, NotFound
@@ -41,7 +50,7 @@ def _generate_request(api: API, call: RouteCall, request: Request) -> PeeringGen
     peering_request = read_body(PeeringGenerateTokenRequest, request.body, _BAD_BODY)
     if not peering_request.peer_name:
         raise BadRequest("PeerName is required in the payload when generating a new peering token.")
-    return replace(peering_request, datacenter="", token="")
+    return replace(peering_request, datacenter=peering_request.datacenter or datacenter(api, call.target), token="")
 
 
 def _render_token(api: API, call: RouteCall, token: object) -> HTTPResponse:
@@ -53,7 +62,7 @@ def _establish_request(api: API, call: RouteCall, request: Request) -> PeeringEs
     for name, value in (("PeerName", peering_request.peer_name), ("PeeringToken", peering_request.peering_token)):
         if not value:
             raise BadRequest(f"{name} is required in the payload when establishing a peering.")
-    return replace(peering_request, datacenter="", token="")
+    return replace(peering_request, datacenter=peering_request.datacenter or datacenter(api, call.target), token="")
 
 
 def _render_empty_object(api: API, call: RouteCall, _: object) -> HTTPResponse:
@@ -65,7 +74,7 @@ def _render_empty_object(api: API, call: RouteCall, _: object) -> HTTPResponse:
 
 def _list_request(api: API, target: RequestTarget, rest: bytes) -> PeeringQuery:
     """The request for all peerings. It is never stale, since only the leader has the state of their streams."""
-    return PeeringQuery(options=replace(options_of(api, target), allow_stale=False))
+    return PeeringQuery(datacenter=datacenter(api, target), options=replace(options_of(api, target), allow_stale=False))
 
 
 def _read_request(api: API, target: RequestTarget, rest: bytes) -> PeeringQuery:
@@ -77,7 +86,7 @@ def _read_request(api: API, target: RequestTarget, rest: bytes) -> PeeringQuery:
 def _delete_request(api: API, call: RouteCall, request: Request) -> PeeringQuery:
     if not call.path_suffix:
         raise BadRequest("Must specify a name to fetch.")
-    return PeeringQuery(name=decode_path(call.path_suffix))
+    return PeeringQuery(datacenter=datacenter(api, call.target), name=decode_path(call.path_suffix))
 
 
 def _peering_json(peering: Peering) -> dict[str, object]:

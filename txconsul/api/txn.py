@@ -33,7 +33,7 @@ CATALOG_OPS_MAX = TXN_OPS_MAX // 4
 KEY_BYTES_MAX = 20 << 10
 
 
-def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
+def _read_ops(api: API, body: bytes, dc: str) -> tuple[TxnOp, ...]:
     try:
         items = json.parse(body)
         if items is None:
@@ -47,7 +47,7 @@ def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
                 f"Transaction contains too many operations on nodes, services and checks ({count} > {CATALOG_OPS_MAX})"
             )
         inputs = [read_operation(item) for item in items]
-        return tuple([op for item in inputs if (op := _convert_operation(api, item)) is not None])
+        return tuple([op for item in inputs if (op := _convert_operation(api, item, dc)) is not None])
     except json.BadJSON as error:
         raise BadRequest(f"Failed to parse body: {error}") from None
 
@@ -56,7 +56,7 @@ def _is_about_catalog(item: object) -> bool:
     return isinstance(item, dict) and any(value is not None and name.lower() != "kv" for name, value in item.items())
 
 
-def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
+def _convert_operation(api: API, op: OpInput, dc: str) -> TxnOp | None:
     """Validate an operation and convert it to its form in the Raft log; None for an empty one."""
     if op.kv is not None:
         if len(op.kv.key) > KEY_BYTES_MAX and op.kv.verb in STORING_VERBS:
@@ -75,7 +75,7 @@ def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
             )
         return TxnOp(kv=op.kv.to_txn_op())
     if op.node is not None:
-        return TxnOp(node=op.node.to_txn_op(api.settings.datacenter))
+        return TxnOp(node=op.node.to_txn_op(dc))
     if op.service is not None:
         return TxnOp(service=op.service.to_txn_op())
     if op.check is not None:
@@ -84,8 +84,8 @@ def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
 
 
 def _serve_txn(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
-    ops = _read_ops(api, request.body)
     dc = datacenter(api, call.target)
+    ops = _read_ops(api, request.body, dc)
     if any(map(writes, ops)):
         return respond(api, call, txn.apply, TxnRequest(datacenter=dc, ops=ops), _render_write)
     options = options_of(api, call.target)

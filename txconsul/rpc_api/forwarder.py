@@ -364,8 +364,12 @@ class Forwarder:
         ping = self._call_once(server, CALLED[status.ping.name], DCSpecificRequest(), "")
         return ping.addCallbacks(run, _raise_not_sent).addErrback(on_failure)
 
-    def _send_by_grpc(self, server: RoutableServer, method: str, request: Record, context: Context) -> Deferred[object]:
+    def _send_by_grpc(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[object]:
         assert self._call_by_grpc is not None
+        if request.datacenter not in ("", server.datacenter):  # the messages have no field for it
+            raise errors.InvalidRequest(
+                f"Server {server.name} cannot pass this request on to another datacenter. Send it to an agent there."
+            )
         start = partial(
             self._call_by_grpc, self._peer_of(server), method, request, context.token, self._timeout(request)
         )

@@ -7,12 +7,14 @@ Source: Consul's documentation of the ACL HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, Action, Render, RouteCall, V
+from txconsul.api.acl import token_datacenters
+from txconsul.api.actions import API, Action, Render, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import gzip_meta_head, json_value, meta_head, text_response
 from txconsul.api.route_definition import (
@@ -44,11 +46,6 @@ from txconsul.records.acl.objects import ACLToken
 from txconsul.records.base import Record
 
 _CLONE = "/clone"
-_RETURN_WARNING = (
-    b"X-Consul-Warning: A server that has this token's secret in acl.tokens.initial_management creates the token again"
-    b" when it becomes the leader. Remove that setting from all servers and restart them, then check that the token is"
-    b" gone.\r\n"
-)
 
 
 # ---- what all have in common ----
@@ -91,19 +88,19 @@ def render_or_404(description: str) -> Render[ReadResponse[object]]:
     return render
 
 
-def delete_action(
-    method: Method[R, V], what: str, build: Callable[[API, RouteCall], R], render: Render[V] = render_true
-) -> Action:
+def _translate_missing(what: str, reason: Failure) -> Failure:
+    if is_acl_not_found(reason.value):
+        raise NotFound(f"Cannot find {what} to delete")
+    return reason
+
+
+def delete_action(method: Method[R, object], what: str, build: Callable[[API, RouteCall], R]) -> Action:
     """
     The action that deletes an ACL object, with status 404 if it does not exist.
 
     @param what: names the object in that error.
     """
-
-    def translate_error(reason: Failure) -> Failure:
-        if is_acl_not_found(reason.value):
-            raise NotFound(f"Cannot find {what} to delete")
-        return reason
+    translate_error = partial(_translate_missing, what)
 
     def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         try:
@@ -112,7 +109,7 @@ def delete_action(
             translate_error(Failure()).raiseException()
         if type(result) is Deferred:
             result.addErrback(translate_error)
-        return render_result(api, result, call, render)
+        return render_result(api, result, call, render_true)
 
     return Action(serve)
 
@@ -207,37 +204,38 @@ def _decode_token(request: Request) -> ACLToken:
     return read_acl_body(ACLToken, "Token decoding failed", request.body, IGNORED_HASH)
 
 
+def _set_request(api: API, call: RouteCall, token: ACLToken, *, create: bool) -> acl_requests.ACLTokenSetRequest:
+    """Return the request that writes a token. Only a local token needs the datacenter that C{?dc} names."""
+    dc = datacenter(api, call.target) if token.local else api.settings.datacenter
+    return acl_requests.ACLTokenSetRequest(datacenter=dc, acl_token=token, create=create, token=call.context.token)
+
+
 def _create_token(api: API, call: RouteCall, request: Request) -> acl_requests.ACLTokenSetRequest:
-    return acl_requests.ACLTokenSetRequest(
-        datacenter=api.settings.datacenter, acl_token=_decode_token(request), create=True
-    )
+    return _set_request(api, call, _decode_token(request), create=True)
 
 
 def _set_token(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     accessor, token = decode_path(call.path_suffix), _decode_token(request)
-    method: Method[acl_requests.ACLTokenSetRequest, object]
     if accessor.endswith(_CLONE):
         token = replace(token, accessor_id=accessor.removesuffix(_CLONE))
-        method, create = tokens.clone_token, True
-    else:
-        if token.accessor_id not in ("", accessor):
-            raise BadRequest("Token Accessor ID in URL and payload do not match")
-        token, method, create = replace(token, accessor_id=accessor), tokens.set_token, False
-    record = acl_requests.ACLTokenSetRequest(
-        datacenter=api.settings.datacenter, acl_token=token, create=create, token=call.context.token
-    )
-    return respond(api, call, method, record, render_value)
+        clone = token_datacenters.clone(api, call, token)
+        return render_result(api, Deferred.fromCoroutine(clone), call, render_value)
+    if token.accessor_id not in ("", accessor):
+        raise BadRequest("Token Accessor ID in URL and payload do not match")
+    record = _set_request(api, call, replace(token, accessor_id=accessor), create=False)
+    return respond(api, call, tokens.set_token, record, render_value)
 
 
-def _delete_token(api: API, call: RouteCall) -> acl_requests.ACLTokenDeleteRequest:
-    accessor = required_name(call.path_suffix, "token AccessorID")
-    return acl_requests.ACLTokenDeleteRequest(
-        datacenter=api.settings.datacenter, token_id=accessor, token=call.context.token
+def _delete_token(api: API, call: RouteCall, request: Request) -> Deferred[HTTPResponse]:
+    deletion = token_datacenters.delete(api, call, required_name(call.path_suffix, "token AccessorID"))
+    return Deferred.fromCoroutine(deletion).addCallbacks(
+        partial(_render_deletion, api, call), partial(_translate_missing, "token")
     )
 
 
-def _render_deletion(api: API, call: RouteCall, reply: str) -> HTTPResponse:
-    return json_value(api.settings, True, call.pretty, _RETURN_WARNING if reply.endswith(tokens.MAY_RETURN) else b"")
+def _render_deletion(api: API, call: RouteCall, warning: str) -> HTTPResponse:
+    head = f"X-Consul-Warning: {warning}\r\n".encode() if warning else b""
+    return json_value(api.settings, True, call.pretty, head)
 
 
 ROUTES = [
@@ -250,7 +248,7 @@ ROUTES = [
         {
             "GET": reads(tokens.token, _token_request, _render_token, meta_on_error=True),
             "PUT": Action(_set_token),
-            "DELETE": delete_action(tokens.delete_token, "token", _delete_token, _render_deletion),
+            "DELETE": Action(_delete_token),
         },
     ),
 ]

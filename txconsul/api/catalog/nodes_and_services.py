@@ -404,7 +404,7 @@ def _translate_stream_error(failure: Failure) -> Failure:
 
 
 def _register_request(api: API, call: RouteCall, request: Request) -> RegisterRequest:
-    record = _read_write_request(api, RegisterRequest, request.body, registration)
+    record = _read_write_request(api, call, RegisterRequest, request.body, registration)
     service = record.service
     if service is not None and service.kind and not service_problem(service) and (problem := port_problem(service)):
         raise BadRequest(f"Invalid proxy: {problem}")
@@ -412,19 +412,23 @@ def _register_request(api: API, call: RouteCall, request: Request) -> RegisterRe
 
 
 def _deregister_request(api: API, call: RouteCall, request: Request) -> DeregisterRequest:
-    return _read_write_request(api, DeregisterRequest, request.body, deregistration)
+    return _read_write_request(api, call, DeregisterRequest, request.body, deregistration)
 
 
 def _read_write_request(
-    api: API, record: type[Change], body: bytes, change: Callable[[object], object] = responses.unchanged
+    api: API,
+    call: RouteCall,
+    record: type[Change],
+    body: bytes,
+    change: Callable[[object], object] = responses.unchanged,
 ) -> Change:
-    """Decode the body of a catalog write. Only the body can name another datacenter: Consul ignores C{?dc} here."""
+    """Decode the body of a catalog write. Its C{Datacenter} has priority over C{?dc}."""
     request = read_body(record, body, change=change, explains_namespaces=True)
-    return request if request.datacenter else msgspec.structs.replace(request, datacenter=api.settings.datacenter)
+    return request if request.datacenter else msgspec.structs.replace(request, datacenter=datacenter(api, call.target))
 
 
 def _assign_vips(api: API, call: RouteCall, request: Request) -> AssignServiceManualVIPsRequest:
-    return _read_write_request(api, AssignServiceManualVIPsRequest, request.body)
+    return _read_write_request(api, call, AssignServiceManualVIPsRequest, request.body)
 
 
 ROUTES = [

@@ -81,7 +81,7 @@ def _remove_peer(api: API, call: RouteCall, request: Request) -> HTTPResponse | 
 
 
 def _transfer_request(api: API, call: RouteCall, request: Request) -> raft.TransferLeaderRequest:
-    return raft.TransferLeaderRequest(id=call.target.get("id"))
+    return raft.TransferLeaderRequest(datacenter=datacenter(api, call.target), id=call.target.get("id"))
 
 
 def _render_health(api: API, call: RouteCall, reply: raft.AutopilotHealthReply) -> HTTPResponse:
@@ -114,7 +114,9 @@ def _server_health_json(server: raft.AutopilotServerHealth) -> raft.OperatorServ
 
 
 def _prepare_usage(api: API, target: RequestTarget, rest: bytes) -> OperatorUsageRequest:
-    return OperatorUsageRequest(options=options_of(api, target), global_=target.has("global"))
+    return OperatorUsageRequest(
+        datacenter=datacenter(api, target), options=options_of(api, target), global_=target.has("global")
+    )
 
 
 def _usage_request(api: API, call: RouteCall, request: Request) -> OperatorUsageRequest:

@@ -36,11 +36,13 @@ def _keyring_action(operation: str) -> Action:
                 f"Request decode failed: json: cannot unmarshal number {body.relay_factor} into RelayFactor"
             )
         factor = _parse_relay_factor(call.target)
+        local_only = _parse_local_only(call.target, operation)
         return KeyringRequest(
+            datacenter=datacenter(api, call.target) if local_only else "",  # otherwise it is for all datacenters
             operation=operation,
             key=body.key,
             relay_factor=body.relay_factor if factor is None else factor,
-            local_only=_parse_local_only(call.target, operation),
+            local_only=local_only,
             token=call.context.token,
         )
 

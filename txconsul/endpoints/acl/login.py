@@ -19,7 +19,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.oidc_metadata import ensure_key
-from txconsul.endpoints.acl.redirects import redirect_logout, require_tokens
+from txconsul.endpoints.acl.redirects import redirect_to_tokens, require_tokens
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, fresh_token_id, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
 from txconsul.endpoints.unapplied_writes import is_being_deleted
@@ -250,7 +250,7 @@ async def store_token(server: ServerContext, token: ACLToken) -> ACLToken:
     return written[0]
 
 
-@server("ACL.Logout", ACLLogoutRequest, Rule.WRITE, redirect=redirect_logout, timer="acl.logout", reply=bool)
+@server("ACL.Logout", ACLLogoutRequest, Rule.WRITE, redirect=redirect_to_tokens, timer="acl.logout", reply=bool)
 async def logout(server: ServerContext, request: ACLLogoutRequest, authorizer: Authorizer) -> bool:
     """Delete a token that was created by a login. The token itself is enough for that."""
     if not request.token:

@@ -35,10 +35,15 @@ def require_acls(request: T, server: ServerContext) -> T:
     return request
 
 
+def is_for_here(request: ReadRequest | WriteRequest, server: ServerContext) -> bool:
+    """Return whether a request is for the datacenter of this server."""
+    return request.datacenter in ("", server.status.datacenter)
+
+
 def redirect_to_tokens(request: R, server: ServerContext) -> R:
-    """Address an ACL request to the primary datacenter if this one stores no tokens."""
+    """Address an ACL request for this datacenter to the primary one, if no tokens are stored here."""
     require_acls(request, server)
-    if server.acl.has_tokens or request.datacenter == server.primary:
+    if server.acl.has_tokens or not is_for_here(request, server):
         return request
     return replace(request, datacenter=server.primary)
 
@@ -54,17 +59,11 @@ def redirect_resolution(request: Resolution, server: ServerContext) -> Resolutio
         secret = request.token_id
     else:
         secret = request.token
-    if not server.primary or request.datacenter not in ("", server.status.datacenter):
+    if not server.primary or not is_for_here(request, server):
         return redirect_to_tokens(request, server)
     require_acls(request, server)
     is_in_state = is_in_replica if server.acl.replicates_tokens else is_own_token
     return request if is_in_state(server, secret) else replace(request, datacenter=server.primary)
-
-
-def redirect_logout(request: R, server: ServerContext) -> R:
-    """Like L{redirect_to_tokens}, unless the request names another datacenter: the token may be local there."""
-    is_for_here = request.datacenter in ("", server.status.datacenter)
-    return redirect_to_tokens(request, server) if is_for_here else require_acls(request, server)
 
 
 def require_tokens(request: R, server: ServerContext) -> R:
@@ -74,6 +73,6 @@ def require_tokens(request: R, server: ServerContext) -> R:
     @raise InvalidRequest: it is for this datacenter, which has no tokens.
     """
     require_acls(request, server)
-    if not server.acl.has_tokens and request.datacenter in ("", server.status.datacenter):
+    if not server.acl.has_tokens and is_for_here(request, server):
         raise InvalidRequest("Token replication is required for auth methods to function")
     return request

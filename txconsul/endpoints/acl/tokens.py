@@ -20,7 +20,7 @@ from txconsul.door.method_registry import Method, Result, Rows, Rule, call_metho
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.endpoints.acl.objects import stubs_of
-from txconsul.endpoints.acl.redirects import redirect_resolution, redirect_to_tokens, require_acls
+from txconsul.endpoints.acl.redirects import is_for_here, redirect_resolution, redirect_to_tokens, require_acls
 from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
 from txconsul.endpoints.acl.validation import failure_prefix, first_of
 from txconsul.errors import ACLDisabled, InvalidRequest, RequestRefused, TxconsulError
@@ -269,7 +269,7 @@ def _redirect_token_write(request: ACLTokenSetRequest, server: ServerContext) ->
     """Address the write of a global token to the primary datacenter; refuse a local one if those are disabled."""
     require_acls(request, server)
     if request.acl_token.local:
-        if not server.acl.has_tokens:
+        if not server.acl.has_tokens and is_for_here(request, server):
             raise InvalidRequest("Local tokens are disabled")
         return request
     server.check_shared_write()

@@ -87,8 +87,7 @@ function TokenFacts({ dc, token }) {
   ]} />`;
 }
 
-// readOnly: why the token cannot be changed here.
-function TokenActions({ editor, back, readOnly }) {
+function TokenActions({ editor, back }) {
   const { dc, id, stored: token } = editor;
   const name = nameOfToken(token);
   const clone = async () => {
@@ -104,14 +103,15 @@ function TokenActions({ editor, back, readOnly }) {
     : "Programs that use it lose their permissions at once.";
   const unusable =
     (isYours(token) && "You are logged in with this token.") ||
+    (token.Local && dc !== homeDatacenter && `This token is local to ${dc}. Use the page of an agent there.`) ||
     (id === ANONYMOUS_TOKEN && "Log out to use the anonymous token.") ||
     (token.SecretID === HIDDEN && "Your token lacks the permission acl:write, which shows secrets.");
   return html`
-    <${Delete} editor=${editor} name=${name} back=${back} text=${consequence} unavailable=${readOnly || undeletable} />
+    <${Delete} editor=${editor} name=${name} back=${back} text=${consequence} unavailable=${undeletable} />
     <${Action} dc=${dc} kind="quiet" needs=${ACL_WRITE} run=${clone}
-      unavailable=${readOnly || (token.AuthMethod && "A token from a login cannot be cloned.")}
+      unavailable=${token.AuthMethod && "A token from a login cannot be cloned."}
       question=${[`Clone ${name}?`, "The copy has a new secret, and the saved permissions and expiry.", "Clone"]}>Clone<//>
-    <${Action} dc=${dc} kind="quiet" unavailable=${readOnly || unusable} run=${() => logInWith(token)}
+    <${Action} dc=${dc} kind="quiet" unavailable=${unusable} run=${() => logInWith(token)}
       question=${[`Log in with ${name}?`, "This browser forgets your present token.", "Log in"]}>Log in with it<//>`;
 }
 
@@ -119,21 +119,18 @@ function TokenActions({ editor, back, readOnly }) {
 const Lifetime = ({ editor }) => html`
   <${TextField} editor=${editor} field="ExpirationTTL" label="Expires after" hint="such as 30m or 720h"
     placeholder="Never" pattern="([0-9.]+(h|m|s))+" title="A number with h, m or s" />
-  <label class="option"><input type="checkbox" checked=${editor.fields.Local} disabled=${editor.dc !== homeDatacenter}
+  <label class="option"><input type="checkbox" checked=${editor.fields.Local}
     onChange=${(event) => editor.set({ Local: event.target.checked })} />
-    <span>Only valid in ${editor.dc}${editor.dc !== homeDatacenter && ": make such a token at one of its agents"}</span></label>`;
+    <span>Only valid in ${editor.dc}</span></label>`;
 
 function TokenForm({ dc, live }) {
   const editor = useEditor({ dc, what: "token", id: live.AccessorID, isGlobal: !live.Local }, live);
   const { id, fields, stored } = editor;
   const back = address(dc, "acls", "tokens");
-  // The API writes local tokens in the agent's own datacenter, whichever one a request names.
-  const readOnly =
-    stored.Local && dc !== homeDatacenter && `This token is local to ${dc}. Use the page of an agent there.`;
   return html`<div class="access-page"><div>${id && html`<${TokenFacts} dc=${dc} token=${stored} />`}
-    <${Form} editor=${editor} name=${fields.Description || "the token"} back=${back} readOnly=${readOnly}
+    <${Form} editor=${editor} name=${fields.Description || "the token"} back=${back}
       after=${(token) => address(dc, "acls", "tokens", token.AccessorID)}
-      actions=${html`<${TokenActions} editor=${editor} back=${back} readOnly=${readOnly} />`}>
+      actions=${html`<${TokenActions} editor=${editor} back=${back} />`}>
       <${TextField} editor=${editor} field="Description" autofocus=${!id} />
       <${Links} editor=${editor} field="Policies" /><${Links} editor=${editor} field="Roles" />
       <${Identities} editor=${editor} />${!id && html`<${Lifetime} editor=${editor} />`}

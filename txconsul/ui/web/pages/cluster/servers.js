@@ -7,7 +7,7 @@ import { Empty, Heading, Loaded } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago, dateOf, duration } from "../../time.js";
 import { AddAgent } from "./add_agent.js";
-import { Current, Sign, Table, Tile, Tiles, onlyAtHome } from "./cluster_parts.js";
+import { Current, Sign, Table, Tile, Tiles } from "./cluster_parts.js";
 import { FeatureGates } from "./feature_gates.js";
 import { Findings } from "./findings.js";
 import { ForceLeave } from "./force_leave.js";
@@ -51,8 +51,8 @@ function MakeLeader({ dc, server }) {
     "Writes wait for a moment while it takes over.",
     "Transfer",
   ];
-  const run = () => write("POST", url`/v1/operator/raft/transfer-leader?id=${server.ID}`);
-  return html`<${Action} dc=${dc} needs=${[["operator", "write"]]} unavailable=${onlyAtHome(dc)} question=${question}
+  const run = () => write("POST", url`/v1/operator/raft/transfer-leader?dc=${dc}&id=${server.ID}`);
+  return html`<${Action} dc=${dc} needs=${[["operator", "write"]]} question=${question}
     run=${run} done=${`Leadership was transferred to ${server.Name}.`}>Make leader…<//>`;
 }
 
