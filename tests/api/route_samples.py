@@ -270,6 +270,15 @@ SAMPLES = [
     *_reads("connect/intentions/check?source=db&destination=web"),
     Sample("PUT", _exact("new"), {"Action": "deny", "Description": "d"}),
     Sample("DELETE", _exact("old"), before=("PUT", _exact("old"), {"Action": "deny"})),
+    Sample(
+        "PUT",
+        "connect/intentions/exact?source=far&destination=web-shared",
+        {"Action": "deny"},
+        400,
+        before=_config(
+            "service-intentions", "web-shared", Sources=[{"Name": "far", "Peer": "east", "Action": "allow"}]
+        ),
+    ),
     *_lifecycle(_INTENTION, "connect/intentions"),
     *_reads("internal/federation-states", "internal/federation-states/mesh-gateways", "internal/federation-state/dc1"),
     *_reads("exported-services", "imported-services", "peerings", "peering/east"),

@@ -206,6 +206,16 @@ class AccessTests(BrowserTestCase):
         self.sees("Deleted reader")
         self.assertIsNone(self.acl(path))
 
+    def test_initialTokenWarns(self) -> None:
+        """The deletion of the initial management token names the setting that brings it back."""
+        other = self.acl("token", {"Policies": [{"Name": "global-management"}]})
+        self.open(f"dc1/acls/tokens/{self.acl('token/self')['AccessorID']}")
+        self.log_in(other["SecretID"])
+        self.sees("Initial Management Token", "Clone")
+        self.click("Delete")
+        self.confirm()
+        self.sees("Deleted Initial Management Token", "acl.tokens.initial_management")
+
     @task("see, create, change, delete roles")
     @task("see, create, change, clone, delete tokens")
     def test_roleAndToken(self) -> None:

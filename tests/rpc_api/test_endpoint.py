@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
 from txconsul.errors import (
+    ACLDisabled,
     BadRequest,
     InvalidRequest,
     NoLeader,
@@ -143,6 +144,10 @@ class RefusalTests(SynchronousTestCase):
             ("raft apply failed: leadership transfer in progress", NoLeader, 500),
             (RetryElsewhere.text, RetryElsewhere, 429),
             (RetryLater.text, RetryLater, 503),
+            ("ACL support disabled", ACLDisabled, 401),
+            ("ACL support disabled: bootstrap ACLs in the primary datacenter, dc1", InvalidRequest, 500),
+            ('The first source named "ACL not found" belongs to the peer "east"', BadRequest, 400),
+            ('no such service: "Missing key name"', InvalidRequest, 500),
             ("something new", InvalidRequest, 500),
         ):
             error = error_from_message(HOP + HOP + text)

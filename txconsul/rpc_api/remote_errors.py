@@ -51,7 +51,19 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
     (CannotForgetDatacenter.text, CannotForgetDatacenter),
     *((kind.text, kind) for kind in (AgentNotFound, RemovalRefused, RotationRefused)),
 )
-
+#: The beginnings of the other refusals that have a status, by their class. They count before the parts above, since
+#: they may go on with a user's text.
+_BEGINNINGS: dict[type[errors.TxconsulError], tuple[str, ...]] = {
+    errors.BadRequest: (
+        *("The first source named ", "Intentions for ", "The names match more than "),
+        *("limit: expected ", "ttl: expected ", "ttl_of needs cas", "A search has at most ", "Missing key name"),
+        *("AccessorIDs must have ", "Invalid ACL resource requested", "Invalid access level"),
+        *("need at least one voter", "a server needs both an id and an address", "two servers with the same "),
+    ),
+    errors.PermissionDenied: ("invalid peering establishment secret", "the peering of this token has ended"),
+    errors.TooLarge: ("Transaction contains too many operations", "a snapshot of more than "),
+    errors.NotFound: ("The servers have no timeline",),
+}
 
 #: The errors of a lost connection between two other servers.
 _LOST = ("stream closed", "session shutdown")
@@ -82,6 +94,12 @@ def error_from_message(message: str) -> errors.TxconsulError:
 
     @return: an error of the class that this server would raise, with the unchanged text.
     """
+    cause = _cause(message)
+    if cause == errors.ACLDisabled.text:  # a longer text is that of a bootstrap in a secondary, with status 500
+        return errors.ACLDisabled(message)
+    for error_class, beginnings in _BEGINNINGS.items():
+        if cause.startswith(beginnings):
+            return error_class(message)
     for part, error_class in _ERROR_CLASSES:
         if part in message:
             return error_class(message)
