@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-from txconsul.records.base import OMIT_JSON, Record
+from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, Record
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
@@ -87,9 +87,15 @@ class TxnOp(Record, frozen=True):
 
 
 class TxnRequest(WriteRequest, frozen=True):
-    """Operations, including writes."""
+    """
+    Operations, including writes.
+
+    @ivar checker: the name of the agent that sends these results of external checks. It only matters for rate limits.
+        The HTTP API never sets it, and it is not written to the log.
+    """
 
     ops: tuple[TxnOp, ...] | None = None
+    checker: Annotated[str, HIDE_JSON, OMIT_WIRE] = ""
 
 
 class TxnReadRequest(ReadRequest, frozen=True):

@@ -8,7 +8,8 @@ refuses the check's address, the next one gets it too. The first keeps it, to no
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from itertools import islice
@@ -31,8 +32,9 @@ from txconsul.records.catalog.external_checks import (
 )
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.health import CRITICAL, HealthCheck
-from txconsul.state.catalog.external_nodes import checks_of_node, has_agent, is_esm_registered
-from txconsul.state.schema.tables import Pair
+from txconsul.records.txn import TxnCheckOp, TxnNodeOp, TxnOp, TxnRequest
+from txconsul.state.catalog.external_nodes import checks_of_node, has_agent, is_esm_registered, leftover_probe
+from txconsul.state.schema.tables import Pair, Tables
 from txconsul.state.store import Store
 from txconsul.steps import Steps
 
@@ -42,6 +44,8 @@ AGENTS_MAX = 64
 _GATHER_SECONDS = 2 * POLL_SECONDS
 #: A reply ends with the check that exceeds this size.
 _PAGE_BYTES = 1 << 18
+#: One request of an agent leads to the removal of at most so many leftover probes.
+_REMOVALS_MAX = 32
 
 #: C{(verb, resource, name)}: whether a token has this permission.
 May = Callable[[str, str, str], bool]
@@ -98,11 +102,18 @@ class _Checker:
 
 
 class CheckAssignments:
-    """The shares of all agents. Times are monotonic seconds."""
+    """
+    The shares of all agents. Times are monotonic seconds.
+
+    @ivar is_removing: the transactions of L{probe_removals} are being committed.
+    """
 
     def __init__(self) -> None:
+        self.is_removing = False
         self._checkers: dict[str, _Checker] = {}
         self._rows: dict[Pair, _Row] = {}
+        #: The names of the nodes that had a leftover probe at the last reading.
+        self._leftovers: deque[str] = deque()
         #: The checks that must be assigned again.
         self._outdated: dict[Pair, None] = {}
         #: The catalog's index at the last reading, and whether consul-esm was registered.
@@ -158,10 +169,12 @@ class CheckAssignments:
             self._is_updating = False
 
     def _read_catalog(self, store: Store, stands_back: bool) -> Steps[None]:
-        tables, rows = store.tables, {}
+        tables, rows, leftovers = store.tables, {}, []
         for name, node in [] if stands_back else [*tables.nodes.rows.items()]:
             if not has_flag(node, EXTERNAL_NODE) or has_agent(tables, name):
                 continue
+            if leftover_probe(tables, name) is not None:
+                leftovers.append(name)
             for key, check in checks_of_node(tables, name, node).items():
                 service = store.catalog.service(name, check.service_id)
                 row = _Row(node, check, 0 if service is None else service.modify_index)
@@ -171,7 +184,7 @@ class CheckAssignments:
                     rows[key], self._outdated[key] = row, None
                 yield
         self._outdated |= {key: None for key in self._rows if key not in rows}
-        self._rows = rows
+        self._rows, self._leftovers = rows, deque(leftovers)
 
     def _assign(self, key: Pair) -> None:
         row, permitted = self._rows.get(key), []
@@ -219,6 +232,33 @@ class CheckAssignments:
     def _is_current(self) -> bool:
         return self._read[0] > 0 and not self._outdated
 
+    def probe_removals(self, tables: Tables, agent: str) -> list[TxnRequest]:
+        """
+        Return transactions that delete some of the leftover probes that an agent's token may write. Each fails if its
+        node has changed meanwhile. A probe stays while a session depends on it, since the deletion would end that.
+        """
+        if not self._leftovers or self.is_removing or is_esm_registered(tables):
+            return []
+        names, removals = [*islice(self._leftovers, _REMOVALS_MAX)], []
+        self._leftovers.rotate(-len(names))
+        for name in names:
+            check = leftover_probe(tables, name)
+            if check is None or (name, check.check_id.lower()) in tables.sessions_by_check:
+                continue
+            if self._checkers[agent].may_write(check):
+                unchanged = TxnOp(node=TxnNodeOp(verb="cas", node=tables.nodes.rows[name]))
+                removals.append(TxnRequest(ops=(unchanged, TxnOp(check=TxnCheckOp(verb="delete-cas", check=check)))))
+        return removals
+
+    def are_results(self, agent: str, ops: Sequence[TxnOp]) -> bool:
+        """Return whether operations change only checks in an agent's share, and their nodes and services."""
+        checker = self._checkers.get(agent)
+        keys = {(op.check.check.node.lower(), op.check.check.check_id.lower()) for op in ops if op.check is not None}
+        if checker is None or not keys or not keys <= checker.share.keys():
+            return False
+        nodes = {node for node, _ in keys}
+        return all(_node_of(op).lower() in nodes for op in ops)
+
     @property
     def has_agents(self) -> bool:
         """Whether an agent with the setting was alive at the last update."""
@@ -234,6 +274,17 @@ class CheckAssignments:
         if all(key in checker.refused for checker in permitted):
             return "each agent with external_checks that may write it refuses it"
         return ""
+
+
+def _node_of(op: TxnOp) -> str:
+    """Return the name of the node that an operation concerns; empty for one on a key or session."""
+    if op.kv is not None:
+        return ""
+    if op.node is not None:
+        return op.node.node.node
+    if op.service is not None:
+        return op.service.node
+    return "" if op.check is None else op.check.check.node
 
 
 def _record(store: Store, key: Pair, assignment: _Assignment, now: float) -> AssignedCheck:

@@ -202,11 +202,12 @@ class ManualTests(ExternalTestCase):
         if not page.is_file():
             self.skipTest("there is no documentation beside the tests")
         section = page.read_text().partition("\n## Nodes without an agent\n")[2]
-        node, settings, rules = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[:3]
+        node, second, settings, rules = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[:4]
         self.launch({}, servers=3, clients=1, secure=True)
         port = self.cluster.result(self.site.host.listen("tcp:5432", self.site))
         self.configure("client1", **hcl.parse(settings)["external_checks"][0] | {"token": self.secret_for(rules)})
         self.ask("PUT", "catalog/register", json.loads(node), self.cluster["client1"])
+        self.ask("PUT", "catalog/register", json.loads(second), self.cluster["client1"])
         self.cluster.advance(5)
         self.assertEqual(self.checks(node="db1"), {"externalNodeHealth": "passing", "postgres-port": "passing"})
         self.assertEqual(self.findings(), {})

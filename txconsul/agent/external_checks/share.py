@@ -207,7 +207,8 @@ class ExternalCheckShare(Service):
     def _apply(self, ops: tuple[TxnOp, ...]) -> Deferred[TxnResponse]:
         if not self._has_lease:
             raise Unavailable("the lease has ended")
-        request = TxnRequest(datacenter=self._configuration.datacenter, ops=ops)
+        configuration = self._configuration
+        request = TxnRequest(datacenter=configuration.datacenter, ops=ops, checker=configuration.node_name)
         return call_method(self._door.call, txn.apply, request, Context())
 
 

@@ -54,6 +54,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.catalog.coordinates import CoordinateUpdates
+from txconsul.leader.catalog.ended_checks import warn_of_ended_checks
 from txconsul.leader.guards import ServerGuards
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.session_ttl import SessionTTL
@@ -86,9 +87,11 @@ class _Machine(MeasuredMachine):
     The state machine, which also passes lock delays to the leader, and notes when checks start to fail.
 
     @ivar token_uses: is told which tokens come and go; None while ACLs are disabled.
+    @ivar server: while it leads, it warns of writes that end the checks of an external node.
     """
 
     token_uses: TokenUses | None = None
+    server: ServerContext | None = None
 
     def __init__(
         self, metrics: Metrics, seconds: Callable[[], float], lock_delays: LockDelays, times: EntryTimes
@@ -105,6 +108,8 @@ class _Machine(MeasuredMachine):
             for key, delay in delays:
                 add(key, delay / SECOND, now)
         self.store.failure_times.note(index, self._time_of, self._now())
+        if (server := self.server) is not None and server.status.is_leader:
+            warn_of_ended_checks(self.store.tables, server.leader.log)
         if (uses := self.token_uses) is not None:
             tokens = self.store.tables.acl.tokens
             for table, _, before, after in self.store.tables.journal:
@@ -323,6 +328,7 @@ class ServerService(ReportingMultiService, Observer):
         self.context.comparisons = comparer = StateComparer(self.context, lan_servers, forwarder)
         comparer.setServiceParent(self)
         self.machine.on_comparison = comparer.freeze
+        self.machine.server = self.context
         self._new_tokens = NewTokens(self.context)
         self.context.after_primary = {
             method: partial(wait_for_replication, self.context, method) for method in REPLICATED_WRITES

@@ -25,6 +25,7 @@ from txconsul.records.catalog.external_checks import (
     why_unsupported,
 )
 from txconsul.records.catalog.failing import FailingRequest
+from txconsul.records.command import Command
 from txconsul.records.health import MAINTENANCE_IDS
 from txconsul.records.operator.checks_not_run import CheckNotRun, ChecksNotRun
 from txconsul.records.query import DEFAULT, Context
@@ -40,7 +41,12 @@ if TYPE_CHECKING:
 
 @server("Health.ShareChecks", ShareRequest, Rule.WRITE, reply=ShareReply)
 async def share_checks(server: ServerContext, request: ShareRequest, authorizer: Authorizer) -> ShareReply:
-    """Renew an agent's share of the checks, and return its changes. It has only checks that the token may write."""
+    """
+    Renew an agent's share of the checks, and return its changes. It has only checks that the token may write.
+
+    This also removes the checks of pings that were switched off. They are in no share, since older agents would
+    report them as refused.
+    """
     authorizer.require("write", "node", request.node)
     if not has_agent(server.store.tables, request.node.lower()):
         raise InvalidRequest("the agent's node is not in the catalog yet")
@@ -50,7 +56,14 @@ async def share_checks(server: ServerContext, request: ShareRequest, authorizer:
     assignments, now = server.check_assignments, server.leader.now
     assignments.take(request, authorizer.may, authorizer.decision, now)
     await server.slices.run(assignments.update(server.store, now))
-    return assignments.reply(server.store, request.node, server.leader.now)
+    reply = assignments.reply(server.store, request.node, server.leader.now)
+    if removals := assignments.probe_removals(server.store.tables, request.node):
+        # The reply does not wait for the disk. A removal that fails is repeated with a later request.
+        assignments.is_removing = True
+        proposals = [server.term.propose(Command.TXN, removal) for removal in removals]
+        ended = defer.DeferredList(proposals, consumeErrors=True)
+        ended.addCallback(lambda _: setattr(assignments, "is_removing", False))
+    return reply
 
 
 @server("Health.NotRun", FailingRequest, Rule.READ, reply=ChecksNotRun)

@@ -8,7 +8,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from txconsul.records.catalog.external_checks import EXTERNAL_NODE, EXTERNAL_PROBE, PROBE_ID, PROBE_NAME, has_flag
+from txconsul.records.catalog.external_checks import (
+    EXTERNAL_NODE,
+    EXTERNAL_PROBE,
+    PROBE_ID,
+    PROBE_NAME,
+    external_type,
+    has_flag,
+)
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
 
@@ -31,6 +38,19 @@ def checks_of_node(tables: Tables, name: str, node: Node) -> dict[Pair, HealthCh
     if has_flag(node, EXTERNAL_PROBE) and has_flag(node, EXTERNAL_NODE):
         checks.setdefault((name, _PROBE_ID), HealthCheck(node=node.node, check_id=PROBE_ID, name=PROBE_NAME))
     return checks
+
+
+def leftover_probe(tables: Tables, name: str) -> HealthCheck | None:
+    """
+    Return the check with the result of the last ping of an external node that is no longer pinged, if it has one.
+
+    A check with that ID is a user's own if it has a definition, a service or another name.
+    """
+    node, check = tables.nodes.rows.get(name), tables.checks.rows.get((name, _PROBE_ID))
+    if node is None or check is None or not has_flag(node, EXTERNAL_NODE) or has_agent(tables, name):
+        return None
+    is_probe = (check.check_id, check.name, check.service_id) == (PROBE_ID, PROBE_NAME, "")
+    return check if is_probe and not external_type(node, check) else None
 
 
 def is_esm_registered(tables: Tables) -> bool:

@@ -6,6 +6,7 @@ leader wrote into the log entries. So servers agree on them, also one that appli
 restart. Of a check that was failing in a snapshot, it is only known that it has been since the first entry after it.
 
 A leader's clock may be wrong, so those times are only shown. Deregistrations use this server's monotonic clock.
+Their time starts again when a check gets another definition, or a node that is pinged another address.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 
+from txconsul.records.catalog.external_checks import PROBE_ID
 from txconsul.records.health import PASSING
 from txconsul.state.catalog.check_history import CheckHistory
 from txconsul.state.db import watches
@@ -38,7 +40,7 @@ class FailureTimes:
         self._history = history
         self._times: dict[Pair, Since] = {}
         self.first_entry: Since | None = None
-        #: The same moments on the monotonic clock: when this server has applied the entries.
+        #: The same moments on the monotonic clock: when this server has applied the entries, or a later new target.
         self._applied: dict[Pair, float] = {}
         self._first_applied = inf
 
@@ -51,7 +53,7 @@ class FailureTimes:
         @param now: the time of the monotonic clock.
         """
         tables = self._tables
-        checks, indexes = tables.checks, tables.indexes
+        checks, indexes, nodes = tables.checks, tables.indexes, tables.nodes
         if self.first_entry is None:  # after a restart, one batch may have the entries of days
             written = (after for table, key, _, after in tables.journal if table is indexes and key in _BUSY)
             self.first_entry = time_of(next(filter(None, written), index))[0], True
@@ -73,13 +75,19 @@ class FailureTimes:
                         self._times[key], self._applied[key] = since, now
                     if before is not None:
                         self._history.add(key, after, since[0])
+                elif after.status != PASSING and before.definition != after.definition:
+                    self._applied[key] = now
             elif table is indexes and key == "sessions":
                 session_index = after
+            elif table is nodes and before is not None and after is not None:
+                probe = key, PROBE_ID.lower()
+                if before.address != after.address and probe in checks.rows:
+                    self._applied[probe] = now
 
     def since(self, check: Pair) -> Since | None:
         """When a failing check got its status; None if that is not known."""
         return self._times.get(check, self.first_entry)
 
     def observed_seconds(self, check: Pair, now: float) -> float:
-        """Return for how long this server has seen a failing check with its status. C{now} is monotonic."""
+        """Return for how long this server has seen a failing check with its status and target. C{now} is monotonic."""
         return max(now - self._applied.get(check, self._first_applied), 0.0)
