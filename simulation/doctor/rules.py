@@ -117,6 +117,8 @@ class DoctorRules:
                 return bool(named) and not named & names
             if finding.get("Job") == "kv_replication":  # its setting still names the source
                 return any(f" from {dc})" in finding["Title"] for dc in lost)
+            if problem == "keys-from-old-primary":  # the same after a promotion
+                return bool(lost)
             return problem in ABOUT_SETTINGS or (problem == "two-voters" and voters == 2)
 
         return [finding for finding in diagnosis["Findings"] or () if not waits(finding)]

@@ -73,6 +73,84 @@ class CopiedKeysTests(MovingTestCase):
 
 
 @slow
+class ReturningSourceTests(MovingTestCase):
+    """dc2 copies keys from dc1, takes over, and keeps that setting. Then dc1 returns with its disk."""
+
+    def setUp(self):
+        super().setUp()
+        self.federate(**NO_MESH)
+        self.secondary.kill()
+        self.put(self.primary, "kv/g/late", "1")
+        self.primary.kill()
+        self.secondary.start()
+        self.cluster.advance(8)
+        self.steps = ask(self.secondary, "GET", "txconsul/promotion").json()["Steps"]
+        self.set_primary("dc2", self.secondary)
+
+    def values(self):
+        return {
+            key: ask(self.secondary, "GET", f"kv/{key}?raw").text
+            for key in ask(self.secondary, "GET", "kv/g/?keys").json()
+        }
+
+    def actions(self):
+        findings = ask(self.secondary, "GET", "txconsul/diagnosis").json()["Findings"] or ()
+        return {one["Problem"]: one["Action"] for one in findings}
+
+    def write_and_return(self):
+        self.put(self.secondary, "kv/g/a", "2")
+        self.put(self.secondary, "kv/g/new", "2")
+        self.set_primary("dc2", self.primary)
+
+    def test_advice(self):
+        """The check of the promotion and the doctor say to remove the setting, until dc1 is accepted again."""
+        self.assertIn("remove that kv_replication at the servers of dc2", self.steps[1])
+        self.assertIn("remove that kv_replication", self.actions()["keys-from-old-primary"])
+        self.set_primary("dc2", self.primary)
+        self.assertNotIn("keys-from-old-primary", self.actions())
+
+    def test_paused(self):
+        """The writes stay, also after a restart."""
+        self.write_and_return()
+        self.set_primary("dc2", self.secondary)
+        self.assertEqual((self.values(), self.paused()), ({"g/a": "2", "g/new": "2"}, ["dc1"]))
+        self.assertTrue(self.lines('dc2 would lose 2 of its keys below "g/". To keep these writes, remove'))
+
+    def test_confirmed(self):
+        """The confirmation lists the writes, and gives them up."""
+        self.write_and_return()
+        command = ("operator", "datacenter", "confirm-primary", "-source=dc1")
+        self.assertRegex(self.command(*command).out.decode(), '(?s)since the promotion.*"g/new".*overwrites.*"g/a"')
+        self.assertEqual(self.command(*command, "-yes").status, 0)
+        self.cluster.until(lambda: self.values() == {"g/a": "1", "g/late": "1"}, 10)
+
+    def test_repeatedAtSource(self):
+        """Replication continues by itself when dc1 has the same values."""
+        self.write_and_return()
+        for key in ("a", "new"):
+            self.put(self.primary, f"kv/g/{key}", "2")
+        self.cluster.until(lambda: self.has("kv/g/late"), 20)
+
+    def test_otherWrites(self):
+        """Writes that nothing would undo cause no pause."""
+        self.put(self.secondary, "kv/own", "2")
+        self.put(self.secondary, "kv/g/late", "1")
+        self.set_primary("dc2", self.primary)
+        self.put(self.primary, "kv/g/a", "3")
+        self.cluster.until(lambda: self.values() == {"g/a": "3", "g/late": "1"}, 10)
+        self.assertEqual(self.lines("paused"), [])
+
+    def test_laterCopies(self):
+        """Keys that were copied after the promotion do not count as writes after the next outage."""
+        self.set_primary("dc2", self.primary)
+        self.cluster.until(lambda: self.has("kv/g/late"), 10)
+        self.secondary.kill()
+        ask(self.primary, "DELETE", "kv/g/late")
+        self.set_primary("dc2", self.secondary)
+        self.assertEqual((self.values(), self.lines("paused")), ({"g/a": "1"}, []))
+
+
+@slow
 class LocalTokenTests(SourceTestCase):
     """The replication token of dc2 is a local one."""
 

@@ -27,7 +27,7 @@ from txconsul.door.long_reads import in_steps
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
-from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.following import Incomplete, follow
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
@@ -60,6 +60,8 @@ COMMAND_SECONDS = 0.01
 GROUP_COMMANDS, GROUP_BYTES = 10, 1 << 14
 #: Requests or commands that are in progress at the same time.
 REQUESTS_AT_ONCE = 64
+#: How often a request that a rate limit refuses is repeated, after a pause each. The lowest rate allows one in 10 s.
+REPEATS_MAX = 12
 #: Only lists of config entries are filtered. A token that may list the other types may read all of them.
 _HIDDEN_ENTRIES = (
     "acl.tokens.replication may not read some of them, so these are missing or outdated here, deny intentions too."
@@ -112,17 +114,41 @@ class RoundToken:
 async def may_read(
     server: ServerContext, method: Method[T, object], requests: Sequence[T], token: str = ""
 ) -> list[bool]:
-    """
-    Send up to L{REQUESTS_AT_ONCE} requests to another datacenter.
+    """Return for each request whether it was permitted; see L{read_each}."""
+    return [response is not None for response in await read_each(server, method, requests, token)]
 
-    @return: for each, whether it was permitted.
+
+async def read_each(
+    server: ServerContext, method: Method[T, Result], requests: Sequence[T], token: str = ""
+) -> list[Result | None]:
     """
-    calls = [call_datacenter(server, method, request, token) for request in requests]
-    results = await DeferredList(calls, consumeErrors=True)
+    Send up to L{REQUESTS_AT_ONCE} requests to another datacenter. Those that its rate limit refuses are repeated one
+    by one, since the next round would send all of them again, and be refused at the same place.
+
+    @return: the responses, with None for each request that was not permitted.
+    @raise TooManyRequests: one of them is still refused after L{REPEATS_MAX} pauses.
+    """
+
+    async def read(request: T, repeats: int) -> Result | None:
+        while True:
+            try:
+                return await call_datacenter(server, method, request, token)
+            except PermissionDenied:
+                return None
+            except TooManyRequests:
+                if not repeats:
+                    raise
+            repeats -= 1
+            await deferLater(server.clock, PAUSE_SECONDS)
+
+    results = await DeferredList([Deferred.fromCoroutine(read(one, 0)) for one in requests], consumeErrors=True)
     for _, result in results:
-        if isinstance(result, Failure) and not result.check(PermissionDenied):
+        if isinstance(result, Failure) and not result.check(TooManyRequests):
             result.raiseException()
-    return [succeeded for succeeded, _ in results]
+    return [
+        await read(request, REPEATS_MAX) if isinstance(result, Failure) else result
+        for request, (_, result) in zip(requests, results, strict=True)
+    ]
 
 
 class ReplicationPaused(TxconsulError):

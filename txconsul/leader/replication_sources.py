@@ -3,6 +3,7 @@ Pauses replication from an unknown cluster, if it would delete or overwrite what
 
 A source is unknown if it is another cluster than before, such as a primary datacenter with empty disks. So is any other
 primary than the present one, unless it was promoted later; see L{txconsul.state.descent}.
+A former primary is known, but it must not undo the writes of keys since this datacenter was promoted.
 
 The identity of each source is in the system metadata, so it outlasts restarts and leaders. The pause itself is not
 stored: each attempt compares again, and so notices that the source was restored.
@@ -10,7 +11,8 @@ stored: each attempt compares again, and so notices that the source was restored
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from functools import partial
 
 import msgspec
 from twisted.application.service import Service
@@ -33,7 +35,8 @@ from txconsul.leader.cluster_identity import (
     stored_identity,
     were_federated,
 )
-from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource, Replicator
+from txconsul.leader.kv.replication import KeyReplicator
+from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource
 from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
@@ -48,7 +51,9 @@ from txconsul.state.descent import (
     PRIMARY_KEY,
     ends_with_promotion_of,
     extends,
+    keys_identity_key,
     primary_identity_key,
+    promoted_without,
     stored_descent,
     tokens_copied_until,
 )
@@ -70,6 +75,11 @@ _COPY_ACTION = (
     "Copy what you need to the primary, and then run txconsul operator datacenter confirm-primary in this datacenter."
 )
 _FIRST_ACTION = f"{_COPY_ACTION} Or remove primary_datacenter from its servers, and restart them."
+#: The advice for a promoted datacenter whose former primary has returned.
+_RETURN_ACTION = (
+    "To keep these writes, remove the kv_replication from {0} at the servers here and restart them, or repeat the"
+    " writes in {0}. To give them up, run txconsul operator datacenter confirm-primary -source={0} here."
+)
 
 
 def _write(server: ServerContext, key: str, value: str | None) -> Deferred[object]:
@@ -95,7 +105,7 @@ class VerifiedSource(ReplicationSource):
         self._agreement = agreement
         self._server = server
         self._is_primary = datacenter == server.primary
-        self._keys = primary_identity_key(datacenter), f"{IDENTITY_KEYS}keys/{datacenter}"
+        self._keys = primary_identity_key(datacenter), keys_identity_key(datacenter)
         self.key = self._keys[0 if self._is_primary else 1]
         self.replications: list[Replication] = []
         self.token = ""
@@ -167,8 +177,8 @@ class VerifiedSource(ReplicationSource):
         except UnknownIdentity:
             return True
 
-    def _key_replications(self) -> list[Replication]:
-        return [replication for replication in self.replications if not isinstance(replication, Replicator)]
+    def _key_replications(self) -> list[KeyReplicator]:
+        return [replication for replication in self.replications if isinstance(replication, KeyReplicator)]
 
     def _stored(self, key: str) -> ClusterIdentity:
         return stored_identity(self._server.store, key)
@@ -263,11 +273,24 @@ class VerifiedSource(ReplicationSource):
         error = next((f" (they cannot be compared: {loss.error})" for loss in losses if loss.error), "")
         return ", ".join(counts) + error
 
-    async def _recent_losses(self, other: ClusterIdentity) -> str:
-        """Return the result of L{_describe_losses}. A loss may be up to L{COMPARE_SECONDS} old."""
+    def _promotion_index(self) -> int:
+        here = self._agreement.datacenter
+        return 0 if self._is_primary else promoted_without(self._server.store, here, self.datacenter)
+
+    async def _describe_undone_writes(self) -> str:
+        """Count the writes of keys since a promotion that the former primary would undo; empty for none."""
+        index, counts = self._promotion_index(), []
+        for replication in self._key_replications() if index else ():
+            if count := await replication.count_undone_writes(index):
+                counts.append(f"{count} of its {replication.subject}")
+        # If another check has accepted the source meanwhile, the new keys are copies.
+        return ", ".join(counts) if self._promotion_index() else ""
+
+    async def _recent_losses(self, other: ClusterIdentity, describe: Callable[[], Awaitable[str]]) -> str:
+        """Return the result of C{describe} for a cluster. A loss may be up to L{COMPARE_SECONDS} old."""
         now, (compared, since, losses) = self._server.clock.seconds(), self._compared
         if not losses or other != compared or now - since >= COMPARE_SECONDS:
-            losses = await self._describe_losses(other)
+            losses = await describe()
             self._compared = other, now, losses
         return losses
 
@@ -292,14 +315,17 @@ class VerifiedSource(ReplicationSource):
                 f"replication is paused until it is known that {self.datacenter} is the same cluster as before:"
                 f" {error}. If it is a new one, {self._remedy()}"
             ) from None
-        if is_known:
-            await self._writing.run(self._update, identity)
-        elif not (losses := await self._recent_losses(seen.identity)):
-            await self._writing.run(self._follow, identity)
+        if is_known and not self._promotion_index():
+            losses = ""
+        else:
+            describe = self._describe_undone_writes if is_known else partial(self._describe_losses, seen.identity)
+            losses = await self._recent_losses(seen.identity, describe)
+        if not losses:
+            await self._writing.run(self._update if is_known else self._follow, identity)
         elif resumptions != self._resumptions:
             raise Unavailable(f"datacenter {self.datacenter} was restored or confirmed during the query")
         else:
-            self._pause(losses)
+            self._pause(losses, is_known)
             raise ReplicationPaused(self.problem)
         self._resume()
 
@@ -376,16 +402,21 @@ class VerifiedSource(ReplicationSource):
         option = "" if self._is_primary else f" -source={self.datacenter}"
         return f"restore its snapshot, or accept it here with txconsul operator datacenter confirm-primary{option}"
 
-    def _pause(self, losses: str) -> None:
+    def _pause(self, losses: str, is_known: bool) -> None:
         """Report the pause. Anybody may read C{problem}, so only the log and the job have the losses."""
         here = self._server.status.datacenter
-        if self._is_first():
+        if is_known:
+            self.job.advice = _RETURN_ACTION.format(self.datacenter)
+            reason = f"{self.datacenter} would undo writes of keys since the promotion of {here}"
+            advice = f". {self.job.advice}"
+        elif self._is_first():
             reason, advice = f"{here} was its own primary and has not accepted {self.datacenter}", f". {_FIRST_ACTION}"
             self.job.advice = _FIRST_ACTION
         elif former := self._former_primary():
             self.job.advice = f'{_COPY_ACTION} Or set primary_datacenter = "{former}" again.'
             reason, advice = f"{self.datacenter} is not known to have the data of {former}", f". {self.job.advice}"
         else:
+            self.job.advice = ""
             reason, advice = f"{self.datacenter} is another cluster than before", f": {self._remedy()}"
         cause = f"datacenter {reason}, so replication is paused. {here} would lose {losses}"
         if not self.problem or cause != self._logged_cause:
@@ -402,14 +433,15 @@ class VerifiedSource(ReplicationSource):
         self.job.succeeded()
 
     async def confirm(self, dry_run: bool) -> SourceConfirmation:
-        """Accept the cluster that responds now, if it is not known to be the same one."""
+        """Accept the cluster that responds now, if replication from it is paused or would be."""
         known, seen = self._known(), await self._read()
         identity = self._identity_to_store(seen)
         try:
-            if await self._is_known(seen):
-                return SourceConfirmation(source=self.datacenter)
+            is_known = await self._is_known(seen)
         except UnknownIdentity:
-            pass  # the operator knows
+            is_known = False  # the operator knows
+        if is_known and not await self._describe_undone_writes():
+            return SourceConfirmation(source=self.datacenter)
         deletions = []
         for replication in self.replications:
             try:
@@ -428,6 +460,7 @@ class VerifiedSource(ReplicationSource):
             deletions=tuple(deletions),
             replaces_roots=bool(known.trust_domain) and seen.identity.trust_domain not in ("", known.trust_domain),
             own_losses=own_losses,
+            undoes_writes=is_known,
         )
 
     # ---- the times of the last successes ----

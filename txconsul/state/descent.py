@@ -32,6 +32,24 @@ def primary_identity_key(datacenter: str) -> str:
     return f"{IDENTITY_KEYS}primary/{datacenter}"
 
 
+def keys_identity_key(datacenter: str) -> str:
+    """Return the key of the identity of a source of keys that is not the primary."""
+    return f"{IDENTITY_KEYS}keys/{datacenter}"
+
+
+def promoted_without(store: Store, datacenter: str, source: str) -> int:
+    """
+    Return the index of a datacenter's promotion, if a source of its keys is a former primary that it has not accepted
+    since; otherwise 0. Nothing is copied from a source before that, so users have written each key with a higher index.
+    """
+    rows = store.tables.metadata.rows
+    primary, as_primary = rows.get(PRIMARY_KEY), rows.get(primary_identity_key(source))
+    if primary is None or primary.value != datacenter or as_primary is None:
+        return 0
+    as_source = rows.get(keys_identity_key(source))
+    return primary.modify_index if as_source is None or as_source.modify_index < as_primary.modify_index else 0
+
+
 def promotion_id(random: str, datacenter: str, newest_token: int) -> str:
     """Return the ID of a promotion. @param newest_token: see L{tokens_copied_until}."""
     return f"{random}/{datacenter}@{newest_token}"

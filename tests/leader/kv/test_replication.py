@@ -12,7 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.endpoints.serving import Served
 from tests.leader.restricting import restrict
-from txconsul.errors import InvalidRequest, NoPathToDatacenter
+from txconsul.acl.shared_rate import TokenBucket
+from txconsul.errors import InvalidRequest, NoPathToDatacenter, RetryElsewhere
 from txconsul.leader.kv.replication import CHECK_SECONDS, OPS_MAX, VALUE_BYTES, KeyReplicator, transactions
 from txconsul.leader.replication import ReplicationSource
 from txconsul.metrics.metrics import Gauge
@@ -208,6 +209,54 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.wait()
         self.assertEqual({*self.keys()}, {"g/a", "g/b"})
         self.assertIn("may not read all keys", duty.status.error)
+
+    def delete_under_limit(self, count: int, rate: float) -> tuple[KeyReplicator, TokenBucket, list[bytes]]:
+        """Delete copied keys at a source that limits reads of single keys. The list gets the accepted reads."""
+        self.write(self.there, **{f"g_{number:03}": "1" for number in range(count)})
+        duty, clock = self.follow(), self.here.clock
+        bucket, accepted = TokenBucket(rate, 10 * rate, clock.seconds()), []
+
+        def ask(method: str, request: Any, context: Context) -> Any:
+            if method == "KVS.Get":
+                if not bucket.take(clock.seconds()):
+                    raise RetryElsewhere()
+                accepted.append(request.key)
+            return self.ask(method, request, context)
+
+        self.here.context.ask = ask
+        self.write(self.there, "delete-tree", g_=None)
+        return duty, bucket, accepted
+
+    def test_rateLimit(self) -> None:
+        """The deletion of more keys than a burst allows is copied, with one accepted request for each."""
+        duty, _, accepted = self.delete_under_limit(150, 5)
+        self.wait(25)
+        self.assertEqual((self.keys(), len(accepted), duty.status.error), ({}, 150, ""))
+
+    def test_lowestRate(self) -> None:
+        """One request in ten seconds is enough."""
+        self.delete_under_limit(3, 0.1)
+        self.wait(25)
+        self.assertEqual(self.keys(), {})
+
+    def test_rateOfZero(self) -> None:
+        """A limit that refuses everything is reported. Afterwards, the confirmed batches are not requested again."""
+        duty, bucket, accepted = self.delete_under_limit(100, 6.4)
+        bucket.rate = 0
+        self.wait(16)
+        self.assertEqual((len(self.keys()), duty.status.error), (100, RetryElsewhere.text))
+        bucket.rate = 50
+        self.wait(5)
+        self.assertEqual((self.keys(), len(accepted), duty.status.error), ({}, 100, ""))
+
+    def test_returnedWhileWaiting(self) -> None:
+        """A key that the source has again when it is requested is not deleted here."""
+        self.delete_under_limit(20, 1)
+        created = self.here.store.tables.kv.get(b"g/019")
+        self.wait(3)
+        self.write(self.there, g_019="1")
+        self.wait(15)
+        self.assertEqual(([*self.keys()], self.here.store.tables.kv.get(b"g/019")), (["g/019"], created))
 
     def test_lost(self) -> None:
         """While the source is unreachable, the keys stay; soon after, they are equal again."""

@@ -153,9 +153,10 @@ class PromotionChecker:
             raise InvalidRequest(
                 f"{self._datacenter} does not follow {primary} yet. To keep it a primary, remove primary_datacenter"
             )
+        copies_keys = any(row.source_datacenter == primary for row in server.key_replications())
         if authorizer is None:
             return assess_without_token(
-                self._datacenter, primary, server.acl.replicates_tokens, has_remaining_tokens(server)
+                self._datacenter, primary, server.acl.replicates_tokens, has_remaining_tokens(server), copies_keys
             )
         responds = await self._primary_responds(server)
         jobs = self._jobs()
@@ -196,6 +197,7 @@ class PromotionChecker:
                 provider="" if authority is None else authority.provider,
                 provider_error="" if authority is None else await self._provider_error(authority),
                 uses_gateways=bool(configuration.primary_gateways),
+                copies_keys=copies_keys,
                 is_secured=configuration.is_secured,
             )
         )

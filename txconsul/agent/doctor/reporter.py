@@ -45,6 +45,7 @@ from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun
 from txconsul.records.operator.client_problems import (
+    KEYS_FROM_OLD_PRIMARY,
     OPEN_PERMISSIONS,
     REMOVED_AGENT,
     SECOND_FOUNDER,
@@ -69,6 +70,7 @@ from txconsul.records.raft.status import ProcessLimits
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import REDUNDANCY_ZONES, ServerParts, server_of, without_feature
+from txconsul.state.descent import promoted_without
 from txconsul.storage.file_writer import FileWriter
 from txconsul.swim.messages import MemberState
 
@@ -273,7 +275,7 @@ class Reporter:
             shortage=self._load.shortage,
             limits=self._limits() if self._load.shortage else None,
             obstacle=obstacle,
-            warnings=(*self._warnings.codes, *of_intentions),
+            warnings=(*self._warnings.codes, *of_intentions, *self._warnings_of_replication()),
             unapplied_settings=self._warnings.unapplied_settings,
             broken_objects=None if self._restored is None else self._restored.report(authorizer),
         )
@@ -289,6 +291,14 @@ class Reporter:
 
         found = await server.slices.queue(open_permissions_in_steps(server.store.intentions.each()))
         return (OPEN_PERMISSIONS,) * bool(found)
+
+    def _warnings_of_replication(self) -> tuple[str, ...]:
+        """Return a warning at the leader of a promoted datacenter that still waits for keys of the old primary."""
+        server, here = self._server, self._configuration.datacenter
+        if server is None or not server.status.is_leader:
+            return ()
+        waits = any(promoted_without(server.store, here, row.source_datacenter) for row in server.key_replications())
+        return (KEYS_FROM_OLD_PRIMARY,) * waits
 
     async def _find_obstacle(self) -> str:
         """Return the code of L{find_obstacle}. The only member of a secured cluster cannot have outdated keys."""

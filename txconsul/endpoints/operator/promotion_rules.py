@@ -63,6 +63,7 @@ class PromotionFacts:
     @ivar acls: None if they are disabled.
     @ivar lacks_root: the mesh is enabled, but has no root certificate here.
     @ivar provider_error: why the CA provider cannot work in a primary datacenter.
+    @ivar copies_keys: a C{kv_replication} here has the primary as its source.
     @ivar is_secured: the datacenters were added by invitations.
     """
 
@@ -83,6 +84,7 @@ class PromotionFacts:
     provider: str = ""
     provider_error: str = ""
     uses_gateways: bool = False
+    copies_keys: bool = False
     is_secured: bool = False
 
 
@@ -115,7 +117,7 @@ def assess_promotion(facts: PromotionFacts) -> PromotionCheck:
 
 
 def assess_without_token(
-    datacenter: str, primary: str, replicates_tokens: bool, has_remaining_tokens: bool
+    datacenter: str, primary: str, replicates_tokens: bool, has_remaining_tokens: bool, copies_keys: bool
 ) -> PromotionCheck:
     """What needs no permission: C{/v1/acl/replication} and earlier changes of the primary show it too."""
     if replicates_tokens:
@@ -128,7 +130,9 @@ def assess_without_token(
             _no_management_token(datacenter),
             *_check_uncompared_tokens(datacenter, primary, has_remaining_tokens),
         ]
-    facts = PromotionFacts(datacenter=datacenter, primary=primary, now=0, primary_responds=False, servers={})
+    facts = PromotionFacts(
+        datacenter=datacenter, primary=primary, now=0, primary_responds=False, servers={}, copies_keys=copies_keys
+    )
     return PromotionCheck(
         datacenter=datacenter,
         primary_datacenter=primary,
@@ -278,6 +282,11 @@ def _steps(facts: PromotionFacts) -> Iterator[str]:
         yield f"Stop changing ACLs, configuration entries and intentions, and save a snapshot of {old}."
     else:
         yield f"Make sure that {old} is lost, and not only the link to it. Restoring its snapshot is the alternative."
+    if facts.copies_keys:
+        yield (
+            f"If the keys that are copied from {old} will be written in {new}, remove that kv_replication at "
+            f"{servers(new)}. Otherwise it undoes those writes once it reaches {old}."
+        )
     gateways = ", remove primary_gateways" if facts.uses_gateways else ""
     yield f"Set {setting} at {servers(new)}{gateways}, and restart them one by one."
     if facts.uses_gateways:

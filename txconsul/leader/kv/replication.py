@@ -32,7 +32,7 @@ from txconsul.leader.replication import (
     ReplicationSource,
     RoundToken,
     call_datacenter,
-    may_read,
+    read_each,
 )
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
@@ -79,6 +79,8 @@ class KeyReplicator(Replication):
         self._settings = settings
         self._wall = wall
         self._keys = 0
+        #: The keys that the source has confirmed to lack, in rounds that have failed afterwards.
+        self._absent: set[bytes] = set()
         self._check_at = 0.0
         self._last_success = NO_TIME
         #: Since when the keys may differ; None while they are equal.
@@ -88,6 +90,7 @@ class KeyReplicator(Replication):
     def startService(self) -> None:
         self._behind_since = self._check_at = self._server.clock.seconds()
         self._last_success = NO_TIME
+        self._absent.clear()
         super().startService()
 
     # ---- the state ----
@@ -148,13 +151,26 @@ class KeyReplicator(Replication):
             gone, changed = await self._compare()
         except TxconsulError as error:
             return ReplicationLoss(self.subject, await self._count_copies(), str(error))
-        overwritten = await self._server.slices.run(_count_stored(self._server.store, changed))
-        return ReplicationLoss(self.subject, len(gone) + overwritten)
+        overwritten = await self._server.slices.run(_stored_keys(self._server.store, changed))
+        return ReplicationLoss(self.subject, len(gone) + len(overwritten))
+
+    async def count_undone_writes(self, index: int) -> int:
+        """Count the keys that were written here after an index, and that a round would now delete or overwrite."""
+        server = self._server
+        gone, changed = await self._compare()
+        keys = await server.slices.run(_stored_keys(server.store, changed))
+        return await server.slices.run(_count_newer(server.store, gone + keys, index))
 
     async def pending_deletions(self) -> PendingDeletions:
-        gone, _ = await self._compare()
-        names = tuple([key.decode(errors="replace") for key in gone[:NAMES_MAX]])
-        return PendingDeletions(subject=self.subject, stored=await self._count_copies(), deleted=len(gone), names=names)
+        gone, changed = await self._compare()
+        overwritten = await self._server.slices.run(_stored_keys(self._server.store, changed))
+        return PendingDeletions(
+            subject=self.subject,
+            stored=await self._count_copies(),
+            deleted=len(gone),
+            names=_first_names(gone),
+            overwritten=_first_names(overwritten),
+        )
 
     async def copy(self, min_index: int) -> int:
         """Wait for a change of the source, then copy it. All keys are compared, which also undoes local changes."""
@@ -176,8 +192,9 @@ class KeyReplicator(Replication):
             self._mark_behind()
         self._keys = len(rows)
         gone, changed = await server.slices.run(differences(server.store, settings, rows))
-        if token.is_anonymous:
-            hidden = hidden or not await self._may_read_all(gone)
+        if token.is_anonymous and not hidden:
+            deleted = await self._confirm_deleted(gone)
+            gone, hidden = (gone, True) if deleted is None else (deleted, False)
         if gone and token.is_replaced():
             return await self.copy(0)
         self.omission = ""
@@ -188,6 +205,7 @@ class KeyReplicator(Replication):
                 f' key_prefix {quote(settings.prefix)} {{ policy = "read" }}'
             )
         await self._verify_response(version, min_index, index, bool(gone or changed))
+        self._absent.clear()
         written, rest = len(changed), transactions(server.status.datacenter, gone, changed)
         while batch := [*islice(rest, PROPOSED_AT_ONCE)]:
             proposed = [server.term.propose(Command.TXN, transaction) for transaction in batch]
@@ -205,18 +223,26 @@ class KeyReplicator(Replication):
             )
         return index
 
-    async def _may_read_all(self, keys: list[bytes]) -> bool:
-        """Whether the token may read the sources of these local keys."""
+    async def _confirm_deleted(self, keys: list[bytes]) -> list[bytes] | None:
+        """
+        Ask the source for each of these local keys, which its list lacks. Under a rate limit that takes long, so a key
+        may have appeared since. After an error, the next round asks only for the rest.
+
+        @return: those that the source does not have; None if the token may not read one of the keys.
+        """
         settings = self._settings
         prefix, length = settings.prefix.encode(), len(settings.destination.encode())
-        for start in range(0, len(keys), REQUESTS_AT_ONCE):
-            requests = [
-                KeyRequest(datacenter=self.datacenter, key=prefix + key[length:])
-                for key in keys[start : start + REQUESTS_AT_ONCE]
-            ]
-            if not all(await may_read(self._server, get_entry, requests, settings.token)):
-                return False
-        return True
+        unknown = [key for key in keys if key not in self._absent]
+        for start in range(0, len(unknown), REQUESTS_AT_ONCE):
+            batch = unknown[start : start + REQUESTS_AT_ONCE]
+            requests = [KeyRequest(datacenter=self.datacenter, key=prefix + key[length:]) for key in batch]
+            responses = await read_each(self._server, get_entry, requests, settings.token)
+            for key, response in zip(batch, responses, strict=True):
+                if response is None:
+                    return None
+                if not response.value:
+                    self._absent.add(key)
+        return [key for key in keys if key in self._absent]
 
     # ---- circles ----
 
@@ -302,13 +328,26 @@ def _copies_without(store: Store, settings: KeyCopy, names: set[bytes]) -> Steps
     return keys
 
 
-def _count_stored(store: Store, entries: list[DirEntry]) -> Steps[int]:
-    """Count the entries whose keys this datacenter has."""
-    count = 0
+def _stored_keys(store: Store, entries: list[DirEntry]) -> Steps[list[bytes]]:
+    """Return the keys of those entries that this datacenter has."""
+    keys: list[bytes] = []
     for batch in long_reads.in_steps(entries):
-        count += sum(store.tables.kv.get(entry.key) is not None for entry in batch)
+        keys += [entry.key for entry in batch if store.tables.kv.get(entry.key) is not None]
+        yield
+    return keys
+
+
+def _count_newer(store: Store, keys: list[bytes], index: int) -> Steps[int]:
+    """Count the keys that were last written after an index."""
+    count = 0
+    for batch in long_reads.in_steps(keys):
+        count += sum(entry is not None and entry.modify_index > index for entry in map(store.tables.kv.get, batch))
         yield
     return count
+
+
+def _first_names(keys: list[bytes]) -> tuple[str, ...]:
+    return tuple([key.decode(errors="replace") for key in keys[:NAMES_MAX]])
 
 
 def _is_same(ours: DirEntry, theirs: DirEntry) -> bool:

@@ -30,6 +30,7 @@ REMOVED_AGENT, WRONG_ADDRESS, SECOND_FOUNDER = "removed-agent", "wrong-address",
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
 DUPLICATE_AGENT, OPEN_PERMISSIONS = "duplicate-agent", "open-permissions"
+KEYS_FROM_OLD_PRIMARY = "keys-from-old-primary"
 #: The codes of an agent that the leader has not seen: at first, and after some time.
 AWAITED_AGENT, MISSING_AGENT = "awaited-agent", "missing-agent"
 #: Follows the name of a pool whose members fetch their keys from the servers.

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from txconsul.records.base import Record
+from typing import Annotated
+
+from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.query import WriteRequest
 
 
@@ -26,7 +28,7 @@ class PendingDeletions(Record, frozen=True):
     @ivar stored: the number of copies here, of which the source lacks C{deleted}.
     @ivar names: of the first ones that it lacks.
     @ivar error: why the source's records cannot be listed. Then all may be deleted.
-    @ivar overwritten: the names of the first ACL objects or config entries that differ at the source.
+    @ivar overwritten: the names of the first ACL objects, config entries or keys that differ at the source.
     """
 
     subject: str = ""
@@ -42,6 +44,7 @@ class SourceConfirmation(Record, frozen=True):
     @ivar paused: whether replication was paused before this request.
     @ivar replaces_roots: whether the mesh gets another trust domain, so that all its certificates are replaced.
     @ivar own_losses: counts what a datacenter loses that was its own primary; empty in any other.
+    @ivar undoes_writes: the source is the same cluster, but it would undo writes of keys since a promotion.
     """
 
     source: str = ""
@@ -49,3 +52,4 @@ class SourceConfirmation(Record, frozen=True):
     deletions: tuple[PendingDeletions, ...] = ()
     replaces_roots: bool = False
     own_losses: str = ""
+    undoes_writes: Annotated[bool, OMIT_JSON] = False

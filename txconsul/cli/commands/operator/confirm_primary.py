@@ -48,6 +48,9 @@ def run(call: Call) -> None:
     if losses := response.get("OwnLosses"):
         reason = f"This datacenter was its own primary. By following {source}, it loses {losses}."
         advice = f"Remove primary_datacenter, or copy what you need to {source} and"
+    elif response.get("UndoesWrites"):
+        reason = f"Datacenter {source} lacks writes of keys that were made here since the promotion."
+        advice = "Remove that kv_replication to keep them, or"
     else:
         reason = f"Datacenter {source} is another cluster than before."
         advice = "Restore the snapshot of that datacenter, or"
@@ -60,7 +63,8 @@ def run(call: Call) -> None:
         call.print("The mesh gets another trust domain, and all its certificates are replaced.")
     if not confirms:
         raise Failed(f"Nothing was changed. {advice} repeat this command with -yes.")
-    call.print("Confirmed. Replication continues; acl.tokens.replication must be a token of the new cluster.")
+    token = "" if response.get("UndoesWrites") else "; acl.tokens.replication must be a token of the new cluster"
+    call.print(f"Confirmed. Replication continues{token}.")
 
 
 def _describe(pending: Mapping[str, Any]) -> str:

@@ -171,6 +171,13 @@ WARNINGS: Mapping[str, WarningWords] = {
         "txconsul intention list names them. End their permissions with a deny for the PathPrefix /, or set "
         "default_intention_policy to deny.",
     ),
+    codes.KEYS_FROM_OLD_PRIMARY: WarningWords(
+        "kv_replication at {} still copies from the old primary",
+        "This datacenter was promoted, but kv_replication at {} has the old primary as its source. When that "
+        "replication continues, it undoes the changes of its keys that were made here.",
+        "If these keys are now written here, remove that kv_replication at all servers of this datacenter and restart "
+        "them, before the old primary returns.",
+    ),
     codes.LOST_SOCKET: WarningWords(
         "A Unix socket of {} was deleted",
         "The file of a Unix socket at which {} listens was deleted, so no client can connect there. The log there "
