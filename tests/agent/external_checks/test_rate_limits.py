@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 from tests import slow
 from tests.agent.cluster.secured import ask
 from tests.agent.external_checks.sites import ExternalTestCase
@@ -81,3 +83,19 @@ class ReserveTests(ExternalTestCase):
         ):
             request = TxnRequest(ops=ops, checker=checker)
             self.assertEqual(importance_of(context, "Txn.Apply", request, Relayed()), importance, request)
+
+    @slow
+    def test_beforeLeader(self):
+        """Other agents go by the sender's name alone. A leader that has assigned nothing gives no reserve."""
+        self.launch({}, servers=2, clients=1)
+        leader = self.cluster.leader()
+        ops = (TxnOp(check=TxnCheckOp(verb="cas", check=HealthCheck(node="db", check_id="c"))),)
+        follower = next(server for server in self.cluster.servers if server is not leader)
+        for context, expected in (
+            (leader.agent.server.context, ORDINARY),
+            (follower.agent.server.context, MAINTENANCE),
+            (SimpleNamespace(has_state=False), MAINTENANCE),
+        ):
+            requests = [TxnRequest(ops=ops, checker=checker) for checker in ("client1", "")]
+            found = [importance_of(context, "Txn.Apply", request, Relayed()) for request in requests]
+            self.assertEqual(found, [expected, ORDINARY])
