@@ -272,7 +272,7 @@ class LeaderTests(SynchronousTestCase):
 class TransferTests(SynchronousTestCase):
     """A transfer of the leadership, at a leader without frames."""
 
-    def transfer(self, reply: Deferred[bytes]) -> Any:
+    def transfer(self, reply: Deferred[bytes], dc: str = "") -> Any:
         """Forward a transfer to a leader with this reply by RPC, and another one by gRPC."""
         leader, follower, _ = datacenter(3, {})
         forwarder = Forwarder(
@@ -282,7 +282,9 @@ class TransferTests(SynchronousTestCase):
             leader_address=lambda: leader.address,
             call_by_grpc=lambda *arguments: succeed("by gRPC"),
         )
-        return forwarder.send(NextHop.LEADER, "Operator.TransferLeader", TransferLeaderRequest(), Context())
+        return forwarder.send(
+            NextHop.LEADER, "Operator.TransferLeader", TransferLeaderRequest(datacenter=dc), Context()
+        )
 
     def test_olderRelease(self) -> None:
         """Older releases of txconsul have the method only by RPC."""
@@ -292,6 +294,12 @@ class TransferTests(SynchronousTestCase):
         """Consul has it only by gRPC."""
         unknown = RemoteError("rpc: can't find method Operator.TransferLeader")
         self.assertEqual(self.successResultOf(self.transfer(fail(unknown))), "by gRPC")
+
+    def test_consulForOtherDatacenter(self) -> None:
+        """A gRPC call cannot name a datacenter, so Consul would transfer the leadership of its own."""
+        unknown = RemoteError("rpc: can't find method Operator.TransferLeader")
+        failure = self.failureResultOf(self.transfer(fail(unknown), "dc2"))
+        self.assertIn("cannot pass this request on", str(failure.value))
 
     def test_refused(self) -> None:
         """After another error, it is not tried again."""

@@ -75,12 +75,12 @@ class RegistrationTests(SynchronousTestCase):
         )
 
     def test_datacenter(self) -> None:
-        """The datacenter is a field of the body. The parameter C{?dc} is ignored here."""
-        self.assertEqual(self.register("?dc=nowhere").status, 200)
+        """The body's C{Datacenter} has priority over C{?dc}."""
+        self.assertEqual(self.register("?dc=nowhere").status, 500)
         self.assertEqual(self.register(Datacenter="nowhere").status, 500)
+        self.assertEqual(self.register("?dc=nowhere", Datacenter="dc1").status, 200)
         answer = self.asking.ask("PUT", "/v1/catalog/deregister?dc=nowhere", b'{"Node": "n"}')
-        self.assertEqual(answer.status, 200)
-        self.assertEqual(json.loads(self.asking.ask("GET", "/v1/catalog/nodes").body), [])
+        self.assertEqual(answer.status, 500)
 
     def test_filteredNodeServices(self) -> None:
         """As in Consul, a filter without a match gives an empty list, not null."""
