@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import json
-from datetime import UTC, datetime
 from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 from cryptography import x509
-from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 from OpenSSL import SSL
@@ -18,6 +16,7 @@ from twisted.internet.task import Clock
 
 from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import CA, CLIENT, MESH, PRETENDER, SERVER, VERIFIED, Files, shake, shown
+from tests.agent.certificates.reissued import BELOW, MIDDLE, reissue
 from tests.agent.configuring import ConfigurationTestCase
 from tests.net.tls.issued import authority, certificate_pem
 from txconsul.agent.certificates.internal_tls import InternalTLS
@@ -27,21 +26,6 @@ from txconsul.cli.commands.migrate.configuration_files import check_files
 from txconsul.configuration import AgentConfiguration
 from txconsul.net.tls import authorities
 from txconsul.net.tls.errors import untrusted_reason
-
-MIDDLE = authority("Intermediate", CA, ca=True)
-BELOW = authority("server.dc1.consul", MIDDLE)
-
-
-def reissue(who: Any, signer: Any, *changed: Any, ends_in: float = 3600, key: Any = None) -> tuple[Any, Any]:
-    """Return a certificate like another, with a new serial number, and with extensions added or replaced."""
-    old, key = who[0], key or who[1]
-    start, end = (datetime.fromtimestamp(openssl_time() + seconds, UTC) for seconds in (-7200, ends_in))
-    builder = x509.CertificateBuilder(
-        old.issuer, old.subject, key.public_key(), x509.random_serial_number(), start, end
-    )
-    for value in {one.oid: one for one in (*(one.value for one in old.extensions), *changed)}.values():
-        builder = builder.add_extension(value, isinstance(value, x509.BasicConstraints))
-    return builder.sign(signer[1], hashes.SHA256()), key
 
 
 def usage(signs: bool = False, encrypts: bool = False, agrees: bool = False) -> x509.KeyUsage:

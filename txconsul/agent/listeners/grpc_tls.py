@@ -105,9 +105,9 @@ class GRPCTLSPort:
         @param issued: the certificate that the servers issued for this client.
         @raise TLSUnusable: a file or a setting is invalid.
         """
-        options = grpc_options(configuration, issued)
-        options.getContext().set_tlsext_servername_callback(self._name_received)
-        return options
+        return grpc_options(
+            configuration, issued, lambda context: context.set_tlsext_servername_callback(self._name_received)
+        )
 
     # ---- listening ----
 

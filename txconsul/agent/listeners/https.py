@@ -8,6 +8,7 @@ from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from cryptography.x509 import Certificate
+from OpenSSL import SSL
 from twisted.internet.ssl import CertificateOptions
 
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -80,10 +81,13 @@ def serves_envoys(configuration: AgentConfiguration) -> bool:
     return has_certificate and bool(configuration.grpc_tls_addresses)
 
 
-def grpc_options(configuration: AgentConfiguration, issued: Identity = ANONYMOUS) -> CertificateOptions:
-    """Return the options from C{tls.grpc}; see L{HTTPSOptions.prepare}."""
+def grpc_options(
+    configuration: AgentConfiguration, issued: Identity, customize: Callable[[SSL.Context], object]
+) -> CertificateOptions:
+    """Return the options from C{tls.grpc}; see L{HTTPSOptions.prepare} and L{server_options}."""
     settings = configuration.tls.grpc
-    return _tls_options(settings, _read_identity(settings), issued if settings.use_auto_cert else ANONYMOUS, (_HTTP2,))
+    issued = issued if settings.use_auto_cert else ANONYMOUS
+    return _tls_options(settings, _read_identity(settings), issued, (_HTTP2,), customize=customize)
 
 
 def _read_identity(settings: TLSProtocol) -> Identity:
@@ -91,13 +95,20 @@ def _read_identity(settings: TLSProtocol) -> Identity:
 
 
 def _tls_options(
-    settings: TLSProtocol, own: Identity, issued: Identity, protocols: Sequence[bytes], *, resume: bool = False
+    settings: TLSProtocol,
+    own: Identity,
+    issued: Identity,
+    protocols: Sequence[bytes],
+    *,
+    resume: bool = False,
+    customize: Callable[[SSL.Context], object] = lambda context: None,
 ) -> CertificateOptions:
     presented = own if own.chain else issued
     if not presented.chain:
         options = CertificateOptions(**version_arguments(settings.tls_min_version))
         # Twisted's own callback raises an exception for each connection that is not one of Twisted's.
         options.getContext().set_alpn_select_callback(partial(select_protocol, protocols))
+        customize(options.getContext())
         return options
     options = server_options(
         presented._replace(trusted=(*own.trusted, *issued.trusted)),
@@ -107,6 +118,7 @@ def _tls_options(
         curves=settings.curves,
         protocols=protocols,
         resume=resume,
+        customize=customize,
     )
     _FILES[options] = own, settings.verify_incoming
     return options

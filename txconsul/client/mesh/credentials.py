@@ -60,9 +60,8 @@ class MeshCredentials:
     @cached_property
     def incoming(self) -> CertificateOptions:
         """Return Twisted's settings for a listener."""
-        options = server_options(self._identity, verify_incoming=True, protocols=())
-        self.requirements.limits(INBOUND).apply(options.getContext())
-        return options
+        limits = self.requirements.limits(INBOUND)
+        return server_options(self._identity, verify_incoming=True, protocols=(), customize=limits.apply)
 
     def check_direction(self, direction: str, upstream: str = "", registered: Entry = NO_ENTRY) -> None:
         """

@@ -114,9 +114,10 @@ def server_options(
     curves: Sequence[str] = (),
     protocols: Sequence[bytes] = (b"http/1.1",),
     resume: bool = False,
+    customize: Callable[[SSL.Context], object] = lambda context: None,
 ) -> CertificateOptions:
     """
-    The TLS options of a listener.
+    Return the TLS options of a listener. Their context is replaced when an authority expires, so do not change it.
 
     @param identity: must have a certificate; its authorities are used for C{verify_incoming} only.
     @param verify_incoming: accept only clients with a certificate of these authorities.
@@ -124,8 +125,8 @@ def server_options(
     @param cipher_suites: keys of L{CIPHER_SUITES}, for TLS 1.2 and below; empty means Twisted's default.
     @param curves: see L{limit_curves}.
     @param protocols: for ALPN.
-    @param resume: let clients resume their sessions; see L{txconsul.net.tls.sessions}. The context is then replaced
-        from time to time, so do not change it.
+    @param resume: let clients resume their sessions; see L{txconsul.net.tls.sessions}.
+    @param customize: makes further settings in each new context.
     @raise TLSUnusable: something is missing, or a name is unknown.
     """
     if not identity.chain:
@@ -146,18 +147,26 @@ def server_options(
         if verify_incoming:
             context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, verify)
             trust_partial_chains(context)
+        customize(context)
         return certificate_options
 
-    return _ResumingOptions(create, trusted) if resume else create(verify_callback, CurrentAuthorities(trusted))
+    return _ServerOptions(create, trusted, resume)
 
 
-class _ResumingOptions(CertificateOptions):
-    """Only the context that has issued a ticket can decrypt it. So a new context ends all sessions."""
+class _ServerOptions(CertificateOptions):
+    """
+    Options that replace their context when an authority has expired, or when its sessions must end. Only the context
+    that has issued a ticket can decrypt it.
+    """
 
     def __init__(
-        self, create: Callable[[_Verify, CurrentAuthorities], CertificateOptions], trusted: Sequence[crypto.X509]
+        self,
+        create: Callable[[_Verify, CurrentAuthorities], CertificateOptions],
+        trusted: Sequence[crypto.X509],
+        resume: bool,
     ) -> None:
         super().__init__()
+        self._resume = resume
         self._trusted = trusted
         self._create = create
         self._renew()
@@ -165,11 +174,12 @@ class _ResumingOptions(CertificateOptions):
     def _renew(self) -> None:
         self._lifetime = SessionLifetime()
         self._authorities = CurrentAuthorities(self._trusted)
-        self._current = self._create(partial(_verify_for, self._lifetime), self._authorities)
+        verify = partial(_verify_for, self._lifetime) if self._resume else verify_callback
+        self._current = self._create(verify, self._authorities)
         self.certificate = self._current.certificate
 
     def getContext(self) -> SSL.Context:
-        if self._lifetime.is_over or self._authorities.is_outdated:
+        if (self._resume and self._lifetime.is_over) or self._authorities.is_outdated:
             self._renew()
         return self._current.getContext()
 
