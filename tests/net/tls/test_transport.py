@@ -8,15 +8,16 @@ import ssl
 from random import Random
 from typing import Any
 
-from OpenSSL import SSL
+from OpenSSL import SSL, crypto
 from twisted.internet.error import ConnectionDone, ConnectionLost
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.fake_pollers import Poller, Producer, Recorder
-from tests.net.tls.chains import SERVER, identity
+from tests.net.tls.chains import INTERMEDIATE, SERVER, identity, with_wrong_signature
 from txconsul.net.stream import Stream
 from txconsul.net.tls import transport
+from txconsul.net.tls.chains import current_store
 from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.records import PublicRecords
@@ -91,6 +92,17 @@ class TransportTests(SynchronousTestCase):
             self.tls.write(piece)
         self.receive()
         self.assertEqual(self.client.records(), [b"abc"])
+
+    def test_errorOfOthers(self) -> None:
+        """An incomplete record is no failure after others have left an error in the queue, which OpenSSL 3 reads."""
+        self.establish()
+        store = current_store(identity(SERVER, INTERMEDIATE).trusted)
+        careless = crypto.X509StoreContext(store, crypto.X509.from_cryptography(with_wrong_signature(SERVER[0])))
+        self.assertRaises(crypto.X509StoreContextError, careless.verify_certificate)
+        record = self.client.encrypt(b"whole")
+        self.send(record[:9])
+        self.send(record[9:])
+        self.assertEqual(self.protocol.data, b"whole")
 
     def test_anySizes(self) -> None:
         """Messages arrive whole in both directions, however their records are split."""

@@ -24,7 +24,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.cluster import TLSProtocol
 from txconsul.door.agent_context import Introduction
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
-from txconsul.net.tls.chains import current_store
+from txconsul.net.tls.chains import build_chain, current_store
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.curves import curves_problem
@@ -333,9 +333,7 @@ class InternalTLS:
         if not has_name(certificate, name):
             return f"its certificate is not valid for {name}"
         try:  # the service mesh CA issues certificates for clients only
-            crypto.X509StoreContext(
-                current_store(self._own.trusted), certificate, connection.get_peer_cert_chain()
-            ).verify_certificate()
+            build_chain(current_store(self._own.trusted), certificate, connection.get_peer_cert_chain())
         except crypto.X509StoreContextError as error:
             return f"its certificate is not from a CA for servers: {error}"
         return ""

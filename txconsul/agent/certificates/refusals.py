@@ -17,7 +17,7 @@ from OpenSSL import crypto
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.certificate_parsing import BadCertificate, extension
 from txconsul.net.tls.certificates import Identity, TLSUnusable, identity
-from txconsul.net.tls.chains import current_store
+from txconsul.net.tls.chains import build_chain, current_store
 
 _NETSCAPE_TYPE = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
 #: The bit of C{nsCertType} that allows each side of a connection.
@@ -55,7 +55,7 @@ def _causes(own: Identity, sides: tuple[str, ...]) -> Iterator[str]:
 
 def _has_no_trusted_chain(own: Identity) -> bool:
     try:
-        crypto.X509StoreContext(current_store(own.trusted), own.chain[0], own.chain[1:]).verify_certificate()
+        build_chain(current_store(own.trusted), own.chain[0], own.chain[1:])
     except crypto.X509StoreContextError:
         return True
     return False

@@ -12,6 +12,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from OpenSSL import crypto
 
 from txconsul.net.tls.authorities import CurrentAuthorities
+from txconsul.net.tls.errors import clear_error_queue
 
 #: The most certificates that a peer may present.
 CHAIN_MAX = 32
@@ -34,6 +35,18 @@ def current_store(authorities: Iterable[crypto.X509]) -> crypto.X509Store:
     return authority_store(CurrentAuthorities(authorities).certificates, crypto.X509StoreFlags.PARTIAL_CHAIN)
 
 
+def build_chain(store: crypto.X509Store, leaf: crypto.X509, others: Sequence[crypto.X509] | None) -> list[crypto.X509]:
+    """
+    Return the chain from a certificate to a CA of the store, as OpenSSL verifies it.
+
+    @raise crypto.X509StoreContextError: there is no valid chain.
+    """
+    try:
+        return crypto.X509StoreContext(store, leaf, others).get_verified_chain()
+    finally:
+        clear_error_queue()  # a wrong signature leaves errors there
+
+
 def verified_chain(presented: Sequence[bytes], store: crypto.X509Store) -> list[x509.Certificate]:
     """
     Return the chain from a peer's certificate to a CA of the store, without the certificates that are no part of it.
@@ -45,7 +58,7 @@ def verified_chain(presented: Sequence[bytes], store: crypto.X509Store) -> list[
         raise ValueError(f"the peer must present 1 to {CHAIN_MAX} certificates")
     try:
         leaf, *others = [crypto.load_certificate(crypto.FILETYPE_ASN1, der) for der in presented]
-        chain = [one.to_cryptography() for one in crypto.X509StoreContext(store, leaf, others).get_verified_chain()]
+        chain = [one.to_cryptography() for one in build_chain(store, leaf, others)]
         # OpenSSL checks these two only in handshakes.
         _check_usages(chain)
         _check_strength(chain)

@@ -17,6 +17,7 @@ from OpenSSL import SSL
 from twisted.logger import Logger
 
 from txconsul.net.tls.certificates import TLSUnusable
+from txconsul.net.tls.errors import clear_error_queue
 from txconsul.records.config_entry.tls import curves_in_use
 
 _log = Logger("txconsul.net")
@@ -74,9 +75,9 @@ def _set_list(context: Any, names: str) -> bool:
     binding: Any = sys.modules.get("OpenSSL._util")
     try:
         is_set = bool(binding.lib.SSL_CTX_set1_curves_list(context._context, names.encode()))
-        binding.lib.ERR_clear_error()  # or the next call of OpenSSL would seem to have failed
     except AttributeError:
         return False
+    clear_error_queue()
     return is_set
 
 

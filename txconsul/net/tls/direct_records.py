@@ -19,7 +19,7 @@ BUFFER_BYTES_KEPT = 1 << 11
 _SCRATCH_BYTES = 1 << 15
 
 _ssl_read, _ssl_write, _bio_read, _bio_write = lib.SSL_read, lib.SSL_write, lib.BIO_read, lib.BIO_write
-_bio_size = lib.BIO_get_mem_data
+_bio_size, _clear_errors = lib.BIO_get_mem_data, lib.ERR_clear_error
 
 
 class _Scratch(threading.local):
@@ -53,6 +53,7 @@ class DirectRecords:
         memory, view = _scratch.parts
         pieces: list[bytes] = []
         error = None
+        _clear_errors()  # or an error that other code has left would turn an incomplete record into a failure
         while (count := _ssl_read(ssl, memory, _SCRATCH_BYTES)) > 0:
             pieces.append(view[:count])
             if not _bio_size(incoming, _UNUSED):

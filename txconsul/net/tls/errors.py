@@ -7,6 +7,8 @@ and kept here per connection.
 
 from __future__ import annotations
 
+import sys
+from contextlib import suppress
 from weakref import WeakKeyDictionary
 
 from OpenSSL import SSL, crypto
@@ -48,6 +50,15 @@ def set_untrusted(connection: SSL.Connection, why: str) -> None:
 def untrusted_reason(connection: SSL.Connection) -> str:
     """Why the peer's certificate was refused; empty if it was not."""
     return _untrusted.get(connection, "")
+
+
+def clear_error_queue() -> None:
+    """
+    Remove the errors that OpenSSL has queued for this thread. Some calls of pyOpenSSL leave theirs behind, and the next
+    connection that waits for the rest of a record would take them for its own.
+    """
+    with suppress(KeyError, AttributeError):  # pyOpenSSL has no public name for this
+        sys.modules["OpenSSL._util"].lib.ERR_clear_error()
 
 
 def tls_connection(transport: ITransport) -> SSL.Connection:

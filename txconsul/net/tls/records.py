@@ -14,12 +14,13 @@ from typing import Any, Protocol
 
 from OpenSSL import SSL
 
+from txconsul.net.tls.errors import clear_error_queue
 from txconsul.system.private_names import has_private_names
 
 #: The most plaintext in one record (RFC 8446, section 5.1).
 RECORD_BYTES_MAX = 1 << 14
 #: What L{txconsul.net.tls.direct_records} needs of OpenSSL, and of a connection.
-_FUNCTIONS = "SSL_read SSL_write SSL_set_bio BIO_read BIO_write BIO_new BIO_s_mem BIO_get_mem_data"
+_FUNCTIONS = "SSL_read SSL_write SSL_set_bio BIO_read BIO_write BIO_new BIO_s_mem BIO_get_mem_data ERR_clear_error"
 _ATTRIBUTES = "_ssl _into_ssl _from_ssl _raise_ssl_error"
 
 
@@ -70,6 +71,7 @@ class PublicRecords:
         if data:
             self._connection.bio_write(data)
         pieces = []
+        clear_error_queue()
         try:
             while True:
                 pieces.append(self._connection.recv(RECORD_BYTES_MAX))
