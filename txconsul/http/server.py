@@ -57,6 +57,8 @@ HALF_CLOSED_SECONDS_MAX = 5.0
 LINGER_SECONDS = 2.0
 #: Seconds between checks of the timeouts, and between updates of the date.
 TICK_SECONDS = 1.0
+#: Seconds between two checks, during a stop, for TLS connections that only wait for the client's close.
+STOP_CHECK_SECONDS = 0.1
 
 _HTTP2 = b"h2"
 _time_out = methodcaller("timed_out")
@@ -339,16 +341,23 @@ class HTTPFactory:
         if not self.connections:
             return succeed(None)
         self._stopped = Deferred()
-        self._stop_call = self.clock.callLater(seconds_max, self._abort_all)
+        self._stop_call = self.clock.callLater(0, self._continue_stop, self.clock.seconds() + seconds_max)
         stopped = self._stopped
         for connection in list(self.connections):
             connection.close_soon()
         return stopped
 
-    def _abort_all(self) -> None:
+    def _continue_stop(self, deadline: float) -> None:
+        """Close the connections that are done, or all at the deadline. An idle TLS client does not notice a close."""
+        left = deadline - self.clock.seconds()
         self._stop_call = None
+        if left > 0:
+            self._stop_call = self.clock.callLater(min(left, STOP_CHECK_SECONDS), self._continue_stop, deadline)
         for connection in list(self.connections):
-            connection.abort()
+            if left <= 0:
+                connection.abort()
+            elif isinstance(connection.transport, TLSTransport):
+                connection.transport.close_if_delivered()
 
     def _on_all_closed(self) -> None:
         stopped, self._stopped = self._stopped, None

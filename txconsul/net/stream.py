@@ -31,7 +31,7 @@ from zope.interface import implementer
 from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.poller import IBufferedDescriptor, Poller
-from txconsul.system.sockets import acknowledge_now, limit_unsent_bytes, seconds_without_progress
+from txconsul.system.sockets import acknowledge_now, limit_unsent_bytes, seconds_without_progress, unacknowledged_bytes
 
 #: Bytes that are read from one connection in one turn.
 READ_BYTES_MAX = 1 << 16
@@ -422,6 +422,10 @@ class Stream:
     def stalled_seconds(self) -> float:
         """See L{txconsul.net.stream.stalled_seconds}."""
         return seconds_without_progress(self._socket)
+
+    def undelivered_bytes(self) -> int:
+        """Return how many written bytes have not reached the peer's machine, as far as the system tells."""
+        return self._size + unacknowledged_bytes(self._socket)
 
     def getTcpNoDelay(self) -> bool:
         return bool(self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY))

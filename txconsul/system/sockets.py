@@ -26,6 +26,8 @@ NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)
 ANCILLARY_BYTES = 64
 
 Ancillary = list[tuple[int, int, bytes]]
+#: Host and port; for IPv6 also the flow label and the number of an interface.
+SocketAddress = tuple[str, int] | tuple[str, int, int, int]
 
 #: Python's module has no name for it before 3.12.
 _IP_PKTINFO = 26 if sys.platform == "darwin" else 8
@@ -72,6 +74,17 @@ def seconds_without_progress(connected: socket.socket) -> float:
             if segment_bytes:  # a sandbox may leave the fields empty
                 return float(max(milliseconds)) / 1000
     return inf
+
+
+def unacknowledged_bytes(connected: socket.socket) -> int:
+    """Return how many written bytes the peer of a TCP socket has not acknowledged; 0 if the system does not say."""
+    if sys.platform == "linux" and IS_LINUX and connected.family != socket.AF_UNIX:
+        import fcntl
+        import termios
+
+        with suppress(OSError, ValueError):  # it is closed
+            return int.from_bytes(fcntl.ioctl(connected, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+    return 0
 
 
 def may_be_listening(stream_socket: socket.socket) -> bool:
@@ -130,7 +143,7 @@ def _ipv4_source(address: bytes) -> Ancillary:
     return [(socket.IPPROTO_IP, _IP_PKTINFO, bytes(4) + address + bytes(4))]
 
 
-def send_from(udp_socket: socket.socket, data: bytes, source: Ancillary, destination: tuple[str, int]) -> None:
+def send_from(udp_socket: socket.socket, data: bytes, source: Ancillary, destination: SocketAddress) -> None:
     """Send a datagram from the address of L{response_source}. If the system refuses that, it chooses the address."""
     try:
         udp_socket.sendmsg([data], source, 0, destination)

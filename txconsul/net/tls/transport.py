@@ -45,6 +45,8 @@ from txconsul.net.tls.records import RECORD_BYTES_MAX, records_of
 Creator = CertificateOptions | IOpenSSLClientConnectionCreator | IOpenSSLServerConnectionCreator
 #: Seconds for which a closing L{Stream} waits for a peer that neither takes data nor closes.
 PEER_CLOSE_SECONDS = 120.0
+#: Room for the records that only announce a close: close_notify and a GOAWAY of HTTP/2. A peer may never get them.
+_CLOSING_BYTES_MAX = 128
 
 _log = Logger()
 
@@ -339,6 +341,12 @@ class TLSTransport:
             self._close()
         elif self.disconnecting and self._stream is not None:
             self._stream.close_when_stalled(PEER_CLOSE_SECONDS)
+
+    def close_if_delivered(self) -> None:
+        """After L{loseConnection}, stop waiting for the peer's close if all data has reached the peer's machine."""
+        is_delivered = self._stream is None or self._stream.undelivered_bytes() <= _CLOSING_BYTES_MAX
+        if self.disconnecting and self._sent_close_notify and is_delivered:
+            self._close()
 
     def _close(self, error: SSL.Error | None = None) -> None:
         """Send OpenSSL's last bytes, such as an alert, and close the connection."""
