@@ -109,6 +109,7 @@ class _UDPSocket(DatagramProtocol):
 
     def __init__(self, server: Nameserver, on_close: Callable[[_UDPSocket], None]) -> None:
         self.server = server
+        self._sender = server[0].partition("%")[0], server[1]  # the address of a response has no zone
         self.waiting: dict[bytes, Exchange] = {}
         self.queries = 0
         self._on_close = on_close
@@ -155,7 +156,7 @@ class _UDPSocket(DatagramProtocol):
             exchange.fail(failure)
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
-        if addr[:2] == self.server and (exchange := self.waiting.get(datagram[:2])) is not None:
+        if addr[:2] == self._sender and (exchange := self.waiting.get(datagram[:2])) is not None:
             exchange.receive(datagram)
 
     def connectionRefused(self) -> None:

@@ -17,12 +17,13 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.net.dual_stack import ANY_IPV4, MAPPED_PREFIX, open_socket, strip_ipv4_mapping
+from txconsul.net.dual_stack import ANY_IPV4, MAPPED_PREFIX, ipv6_socket_address, open_socket, strip_ipv4_mapping
 from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX
 from txconsul.system.sockets import (
     ANCILLARY_BYTES,
     Ancillary,
+    SocketAddress,
     receive_destinations,
     response_source,
     send_from,
@@ -154,7 +155,9 @@ class UDPPort:
         except OSError:
             self.lost += 1
 
-    def _destination(self, address: tuple[str, int]) -> tuple[str, int]:
+    def _destination(self, address: tuple[str, int]) -> SocketAddress:
+        if "%" in address[0]:
+            return ipv6_socket_address(*address[:2])
         return (MAPPED_PREFIX + address[0], address[1]) if self._is_ipv6 and ":" not in address[0] else address
 
     def connect(self, host: str, port: int) -> None:
@@ -192,5 +195,9 @@ def open_datagrams(port: int, interface: str, receiver: DatagramProtocol, reacto
     except OSError as error:
         raise CannotListenError(interface, port, error) from error
     udp_port = UDPPort(udp_socket, receiver, reactor, is_wildcard=is_wildcard)
-    udp_port.startListening()
+    try:
+        udp_port.startListening()
+    except OSError as error:  # the kernel refuses to watch the socket
+        udp_port.stopListening()
+        raise CannotListenError(interface, port, error) from error
     return udp_port

@@ -6,6 +6,7 @@ Source: RFC 3493, sections 3.7 and 5.3.
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Callable
 from contextlib import suppress
@@ -29,16 +30,32 @@ def open_socket(
     if interface == ANY_IPV4:
         with suppress(OSError):
             return open_socket(kind, "::", port, bind)
-    host, _, zone = interface.partition("%")
+    host = interface.partition("%")[0]
     new_socket = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind)
     try:
         if host == "::":  # the default depends on the machine
             new_socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        bind(new_socket, (host, port, 0, socket.if_nametoindex(zone) if zone else 0) if ":" in host else (host, port))
+        bind(new_socket, ipv6_socket_address(interface, port) if ":" in host else (host, port))
     except BaseException:
         new_socket.close()
         raise
     return new_socket
+
+
+def ipv6_socket_address(address: str, port: int) -> tuple[str, int, int, int]:
+    """
+    Return an IPv6 address in the form of the socket module, which ignores a zone in the host.
+
+    @param address: a link-local one has its zone, the name or the number of an interface.
+    @raise OSError: no interface has this name.
+
+    >>> ipv6_socket_address("fe80::1%2", 53), ipv6_socket_address("::1", 53)
+    (('fe80::1', 53, 0, 2), ('::1', 53, 0, 0))
+    """
+    host, _, zone = address.partition("%")
+    if re.fullmatch("[0-9]{0,9}", zone):
+        return host, port, 0, int(zone or 0)
+    return host, port, 0, socket.if_nametoindex(zone)
 
 
 def strip_ipv4_mapping(host: str) -> str:
