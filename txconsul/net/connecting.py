@@ -71,6 +71,8 @@ class ConnectionAttempt:
         self._factory.doStart()
         try:
             is_connected = self._connect()
+            if not is_connected:
+                self._reactor.addWriter(self)
         except (OSError, ConnectBindError) as error:
             why = getConnectError(error) if isinstance(error, OSError) else error.with_traceback(None)
             self._call = self._reactor.callLater(0, self._fail, why)
@@ -79,7 +81,6 @@ class ConnectionAttempt:
             self._call = self._reactor.callLater(0, self._succeed)
         else:
             self._is_watched = True
-            self._reactor.addWriter(self)
             self._call = self._reactor.callLater(self._destination.timeout, self._fail, TimeoutError())
 
     def _connect(self) -> bool:

@@ -50,7 +50,7 @@ from txconsul.system.sockets import bind_unix
 
 #: Connections accepted in one turn, so that many new ones do not delay existing ones.
 TURN_ACCEPTS_MAX = 64
-#: Seconds until the next accept after the process ran out of file descriptors.
+#: Seconds until the next accept after the process ran out of file descriptors, or of room to poll the port.
 ACCEPT_PAUSE_SECONDS = 1.0
 #: Errors of accept when the process or the system is out of resources.
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
@@ -83,7 +83,7 @@ class DirectPort:
     def startListening(self) -> None:
         self._open = True
         self._factory.doStart()
-        self._reactor.addReader(self)
+        self._resume_accepting()
 
     def stopListening(self) -> Deferred[None]:
         """See L{IListeningPort}. Connections stay open."""
@@ -163,7 +163,10 @@ class DirectPort:
 
     def _resume_accepting(self) -> None:
         self._resume = None
-        self._reactor.addReader(self)
+        try:
+            self._reactor.addReader(self)
+        except OSError as error:  # the kernel refuses to watch the socket
+            self._pause(error)
 
 
 def _required_argument(name: str, positional: list[str], named: dict[str, str]) -> str:

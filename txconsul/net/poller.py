@@ -11,11 +11,15 @@ all HTTP clients were served.
 
 Everything written in one turn is sent at its end, so a client wakes up once for several responses. This saves a third
 of the cost of a response.
+
+If the kernel refuses to watch a connection, only that connection is lost, in the next turn. The caller gets no error,
+since the reactor would then close the listener, or the poller with all its connections.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
@@ -26,6 +30,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.interfaces import IReactor
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.steps import SLICE_SECONDS
 from txconsul.system import IS_LINUX
 from txconsul.system.reactors import open_epoll
@@ -81,6 +86,7 @@ class _WriteQueue:
         self._at_end_of_turn = getattr(reactor, "call_before_wait", None) or partial(reactor.callLater, 0)
         self._sending: list[IBufferedDescriptor] = []
         self._serving = False  # all are sent when this is over
+        self._refusals = ThrottledLog(reactor, "txconsul.net")
 
     def send(self, descriptor: IBufferedDescriptor) -> None:
         if not self._sending and not self._serving:
@@ -93,6 +99,12 @@ class _WriteQueue:
             why = descriptor.flush()
             if why is not None:
                 _connection_lost(descriptor, why)
+
+    def _close_unwatched(self, descriptor: IBufferedDescriptor, error: OSError) -> None:
+        """End a connection that the kernel has refused to watch."""
+        text = "Closing a connection that cannot be polled. Check fs.epoll.max_user_watches and free memory: {error}"
+        self._refusals.error(error.errno, text, error=error)
+        self._reactor.callLater(0, _connection_lost, descriptor, ConnectionLost(f"it cannot be polled: {error}"))
 
 
 @implementer(IReadDescriptor)
@@ -107,21 +119,28 @@ class EpollPoller(_WriteQueue):
         self._left: Sequence[tuple[int, int]] = ()
 
     def add(self, descriptor: IBufferedDescriptor) -> None:
-        if not self._descriptors:
-            self._reactor.addReader(self)
         number = descriptor.fileno()
-        self._epoll.register(number, _IN)
-        self._descriptors[number] = descriptor
+        try:
+            self._epoll.register(number, _IN)
+            if not self._descriptors:
+                self._reactor.addReader(self)
+        except OSError as error:
+            self._close_unwatched(descriptor, error)
+        else:
+            self._descriptors[number] = descriptor
 
     def change(self, descriptor: IBufferedDescriptor, reading: bool, writing: bool) -> None:
         """See L{Poller.change}. Errors and hang-ups are always reported."""
-        self._epoll.modify(descriptor.fileno(), (_IN if reading else 0) | (_OUT if writing else 0))
+        try:
+            self._epoll.modify(descriptor.fileno(), (_IN if reading else 0) | (_OUT if writing else 0))
+        except OSError as error:
+            self._close_unwatched(descriptor, error)
 
     def remove(self, descriptor: IBufferedDescriptor) -> None:
         number = descriptor.fileno()
-        self._epoll.unregister(number)
-        del self._descriptors[number]
-        if not self._descriptors:
+        with suppress(OSError):  # closing the descriptor also removes it
+            self._epoll.unregister(number)
+        if self._descriptors.pop(number, None) is not None and not self._descriptors:
             self._left = ()
             self._reactor.removeReader(self)
 
@@ -184,17 +203,18 @@ class ReactorPoller(_WriteQueue):
     """A L{Poller} that adds every descriptor to the reactor."""
 
     def add(self, descriptor: IBufferedDescriptor) -> None:
-        self._reactor.addReader(descriptor)
+        try:
+            self._reactor.addReader(descriptor)
+        except OSError as error:
+            self._close_unwatched(descriptor, error)
 
     def change(self, descriptor: IBufferedDescriptor, reading: bool, writing: bool) -> None:
-        if reading:
-            self._reactor.addReader(descriptor)
-        else:
-            self._reactor.removeReader(descriptor)
-        if writing:
-            self._reactor.addWriter(descriptor)
-        else:
-            self._reactor.removeWriter(descriptor)
+        reactor = self._reactor
+        try:
+            (reactor.addReader if reading else reactor.removeReader)(descriptor)
+            (reactor.addWriter if writing else reactor.removeWriter)(descriptor)
+        except OSError as error:
+            self._close_unwatched(descriptor, error)
 
     def remove(self, descriptor: IBufferedDescriptor) -> None:
         self._reactor.removeReader(descriptor)

@@ -24,7 +24,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger
 from zope.interface import implementer
 
-PRIVATE_NAMES = "_poller _selectables _doReadOrWrite _justStopped threadCallQueue"
+PRIVATE_NAMES = "_poller _selectables _doReadOrWrite _remove _justStopped threadCallQueue"
 #: The longest wait; epoll takes milliseconds in 32 bits.
 WAIT_SECONDS_MAX = 3600.0
 #: Cancelled timers stay in the heap until they are more than this many, and more than half of it.
@@ -127,6 +127,17 @@ class AgentReactor(EPollReactor):
         entry[2] = None
         if entry[1] is not None:
             self._cancelled += 1
+
+    def _remove(self, xer: Any, *arguments: Any) -> None:  # type: ignore[override]
+        """Stop watching a descriptor. After a failure, Twisted would never watch its number again, so try once more."""
+        remove: Callable[..., None] = super()._remove
+        try:
+            remove(xer, *arguments)
+        except OSError:
+            if xer.fileno() < 0:
+                raise
+            self._selectables[xer.fileno()] = xer
+            remove(xer, *arguments)
 
     # ---- the steps of Twisted's main loop ----
 
