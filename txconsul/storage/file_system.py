@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import BinaryIO, Protocol, runtime_checkable
 
@@ -25,6 +25,13 @@ class FileDenied(DiskFailed):
     """This user may not use a file. A store cannot continue, but nothing is damaged, so nothing may be discarded."""
 
     text = "a file's permissions do not allow its use"
+
+
+class MissingDirectory(OSError):
+    """A directory is gone, and was not made again. As on a full disk, nothing was written, and a later try may work."""
+
+    def __init__(self, directory: str, reason: str) -> None:
+        super().__init__(errno.ENOENT, f"the directory {directory} is missing, and cannot be made: {reason}")
 
 
 @runtime_checkable
@@ -92,6 +99,12 @@ class Files:
         """Create a directory that only its owner can use."""
         os.mkdir(path, 0o700)
 
+    def check_file_system(self, directory: str) -> None:
+        """Raise L{MissingDirectory} if a new directory must not be made at this path. Here, each path is allowed."""
+
+    def keep_open(self, path: str) -> None:
+        """Let L{open} find a file even if others delete it, until L{unlink}. Here, this does nothing."""
+
     def remove_directory(self, path: str) -> None:
         """Delete an empty directory."""
         os.rmdir(path)
@@ -117,6 +130,30 @@ def open_descriptor(files: Files, path: str, flags: int) -> Iterator[int]:
         yield descriptor
     finally:
         files.close(descriptor)
+
+
+def make_missing(files: Files, directory: str, on_made: Callable[[str], object] | None = None) -> None:
+    """
+    Make a directory and its parents if they are missing, as after a deletion under a running agent.
+
+    @param on_made: gets each new directory, and syncs its name later. By default, that is done at once.
+    @raise OSError: the disk is full or has failed; or L{MissingDirectory}.
+    """
+    if not directory or files.is_directory(directory):
+        return
+    parent = os.path.dirname(directory)
+    make_missing(files, parent, on_made)
+    try:
+        files.make_directory(directory)
+    except OSError as error:
+        if isinstance(error, MissingDirectory) or error.errno in _NO_ROOM:
+            raise
+        if not files.is_directory(directory):  # another thread may have made it
+            raise MissingDirectory(directory, f"{error.strerror}. Create it for the agent's user") from None
+    if on_made is None:
+        files.sync_directory(parent)
+    else:
+        on_made(directory)
 
 
 def write_all(files: Files, descriptor: int, data: bytes, offset: int) -> None:
@@ -194,6 +231,8 @@ def sync_found_names(files: Files, directory: str) -> None:
 
 def disk_error(error: OSError, path: str) -> DiskFull | DiskFailed:
     """Convert the error of a failed write: no space, or a disk that cannot be trusted."""
+    if isinstance(error, MissingDirectory):
+        return DiskFull(f"the write was refused, reads go on: {error.strerror}")
     if error.errno in _NO_ROOM:
         lacks_descriptor = error.errno in (errno.EMFILE, errno.ENFILE)
         text = "no file descriptor is left: the write was refused, reads go on" if lacks_descriptor else DiskFull.text

@@ -27,7 +27,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import TxconsulError
 from txconsul.storage.disk_thread import Inline, Worker
-from txconsul.storage.file_system import Files, open_descriptor, write_all
+from txconsul.storage.file_system import Files, make_missing, open_descriptor, write_all
 
 #: A disk writes so many bytes completely or not at all.
 SECTOR_BYTES = 512
@@ -75,14 +75,14 @@ class FileWriter:
 
     _log = Logger("txconsul.storage")
 
-    def __init__(self, worker: Worker | None = None) -> None:
+    def __init__(self, worker: Worker | None = None, files: Files | None = None) -> None:
         """@param worker: does the blocking work; None to do it in the caller's thread."""
         self._worker = worker or Inline()
         self._queued: dict[FileName, Content | None] = {}
         #: The Deferreds of the queued changes, with the paths that each one waits for.
         self._waiting: dict[Deferred[None], tuple[FileName, ...]] = {}
         self._busy = False
-        self._batches = _BatchWriter()
+        self._batches = _BatchWriter(files)
         self._to_retry: set[FileName] = set()
         #: The covered files of each call whose changes are queued or have failed. If one of them fails, all do.
         self._related: set[frozenset[FileName]] = set()
@@ -301,8 +301,8 @@ class _BatchWriter:
 
     _log = Logger("txconsul.storage")
 
-    def __init__(self) -> None:
-        self._files = Files()
+    def __init__(self, files: Files | None = None) -> None:
+        self._files = files or Files()
         #: The files whose content and name this process has synced. What another one has left may be only in memory.
         self._synced: set[FileName] = set()
         #: The files that were renamed or deleted, and wait for the sync of their directory.
@@ -454,14 +454,8 @@ class _BatchWriter:
         except FileExistsError:  # another user may have created it with a wider mode
             self._files.unlink(path)
         except (FileNotFoundError, NotADirectoryError):
-            self._make_directory(os.path.dirname(path))
+            make_missing(self._files, os.path.dirname(path), self._new_directories.add)
         return self._files.open(path, flags)
-
-    def _make_directory(self, path: str) -> None:
-        if path and not self._files.is_directory(path):
-            self._make_directory(os.path.dirname(path))
-            self._files.make_directory(path)
-            self._new_directories.add(path)
 
     def _change_name(self, path: FileName, content: Content | None) -> None:
         """Give a new file its name, or delete a file."""

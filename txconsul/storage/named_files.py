@@ -23,8 +23,9 @@ class NamedFiles(Protocol):
 class FilesInDirectory:
     """L{NamedFiles} on disk. A name has at most one directory."""
 
-    def __init__(self, directory: str) -> None:
+    def __init__(self, directory: str, files: Files | None = None) -> None:
         self._directory = directory
+        self._files = files or Files()
 
     def read(self, name: str) -> bytes | None:
         path = Path(self._directory, name)
@@ -35,9 +36,10 @@ class FilesInDirectory:
                 return None
 
     def write(self, name: str, data: bytes, *, is_public: bool = False) -> None:
-        path, files = Path(self._directory, name), Files()
+        path, files = Path(self._directory, name), self._files
         with DiskErrors(str(path)):
             if not path.parent.exists():
+                files.check_file_system(str(path.parent))
                 path.parent.mkdir(mode=0o755)
                 files.sync_directory(self._directory)
             replace_file(files, str(path), data)

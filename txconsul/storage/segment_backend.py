@@ -11,6 +11,7 @@ from zope.interface import implementer
 from txconsul.interfaces import IRaftStoreProvider
 from txconsul.storage.backend import RaftStores, StoreContext
 from txconsul.storage.defaults import SEGMENT_BYTES
+from txconsul.storage.file_system import Files
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.recovery import NOTE_NAME
 from txconsul.storage.segments import SegmentLog
@@ -25,8 +26,9 @@ _VOTE_NAME = "vote"
 class SegmentBackend:
     """Its only option is C{segment_bytes}, which the agent takes from C{raft_logstore.wal.segment_size_mb}."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, files: Files | None = None) -> None:
         self.name = name
+        self._files = files
 
     def validate(self, options: Mapping[str, str]) -> None:
         if unknown := sorted(options.keys() - {"segment_bytes"}):
@@ -40,10 +42,13 @@ class SegmentBackend:
             background=context.new_worker("old raft log"),
             segment_bytes=int(options.get("segment_bytes", SEGMENT_BYTES)),
             tail_bytes_max=context.cache_bytes,
+            files=self._files,
             counts=counts,
             repair=context.repair,
         )
-        stable = StableStore(str(context.directory / _VOTE_NAME), counts=counts, repair=context.repair)
+        stable = StableStore(
+            str(context.directory / _VOTE_NAME), files=self._files, counts=counts, repair=context.repair
+        )
         return RaftStores(log=log, stable=stable, publish_metrics=counts.publish)
 
 

@@ -20,8 +20,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from weakref import finalize
 
 import msgspec
@@ -35,7 +35,7 @@ from txconsul.interfaces import IHistoryStore, IReservingLogStore
 from txconsul.records.raft.log import Entry
 from txconsul.storage.defaults import SEGMENT_BYTES
 from txconsul.storage.disk_thread import Worker
-from txconsul.storage.file_system import DiskErrors, Files, write_all
+from txconsul.storage.file_system import DiskErrors, Files, make_missing, write_all
 from txconsul.storage.limited_worker import LimitedWorker
 from txconsul.storage.log_index import LogIndex, Segment, Tail
 from txconsul.storage.log_metrics import LogCounts
@@ -134,6 +134,8 @@ class SegmentLog:
         self._counts = counts or LogCounts()
         recovered = recover(self._files, directory, repair)
         self._index: LogIndex = recovered.log
+        for segment in self._index.segments:
+            self._files.keep_open(segment.path)
         self._terms = recovered.terms
         self._number = recovered.number
         self.note = recovered.note
@@ -464,7 +466,8 @@ class SegmentLog:
     def _create(self, segment: Segment, data: bytes) -> None:
         """Create a segment with its header and first batch. It gets its final name when it is durable."""
         files, new = self._files, segment.path + NEW_SUFFIX
-        with DiskErrors(new):
+        with DiskErrors(new), _refuse_if_deleted(new):
+            make_missing(files, self._directory)
             descriptor = files.open(new, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
         try:
             with DiskErrors(new):
@@ -473,7 +476,8 @@ class SegmentLog:
                 files.sync(descriptor)
             with DiskErrors(segment.path, is_lost=True):
                 self._close_write_descriptor()  # first, since the process may have no other for the directory
-                files.rename(new, segment.path)
+                with _refuse_if_deleted(new):
+                    files.rename(new, segment.path)
                 files.sync_directory(self._directory)
         except BaseException:
             files.close(descriptor)
@@ -483,6 +487,7 @@ class SegmentLog:
         self._write_descriptor, self._zeros_end = descriptor, 0
         with suppress(OSError):  # the segment is durable without it, and the next start writes the note
             write_newest(files, self._directory, Newest(segment.sequence, files.size(descriptor)))
+        files.keep_open(segment.path)
 
     def _write(self, segment: Segment, data: bytes) -> None:
         """Append one batch."""
@@ -540,6 +545,15 @@ class SegmentLog:
         if self._reading is not None:
             self._files.close(self._reading[1])
             self._reading = None
+
+
+@contextmanager
+def _refuse_if_deleted(path: str) -> Iterator[None]:
+    """Raise L{DiskFull} if a new segment is deleted before it has its name. Nothing is damaged, so the log goes on."""
+    try:
+        yield
+    except FileNotFoundError:
+        raise DiskFull(f"the write was refused, reads go on: {path} was deleted while it was written") from None
 
 
 def _merge_cuts(older: Cut | None, newer: Cut | None) -> Cut | None:

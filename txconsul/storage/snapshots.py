@@ -43,6 +43,7 @@ from txconsul.storage.file_system import (
     Files,
     disk_error,
     disk_failure,
+    make_missing,
     sync_found_names,
     write_all,
     write_file,
@@ -119,17 +120,10 @@ class SnapshotSink:
     def _state_file(self) -> int:
         """In the thread: return the descriptor of C{state.bin}, which the first call creates."""
         if self._descriptor is None:
-            self._make_missing(self._store.directory)
+            make_missing(self._files, self._store.directory)
             self._files.make_directory(self._directory)
             self._descriptor = self._files.open(self._path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
         return self._descriptor
-
-    def _make_missing(self, directory: str) -> None:
-        """Make the directories that were deleted while the server ran, so that its state can still be saved."""
-        if directory and not self._files.is_directory(directory):
-            self._make_missing(os.path.dirname(directory))
-            self._files.make_directory(directory)
-            self._files.sync_directory(os.path.dirname(directory))
 
     @property
     def id(self) -> str:

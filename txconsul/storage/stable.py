@@ -132,6 +132,7 @@ class StableStore:
         if data is None:
             self._generation = 0
             return 0, ""
+        self._files.keep_open(self._path)
         newest = self._newest_valid_copy(data)
         is_first, self._generation = self._generation is None, newest.generation
         whole = encode_copy(newest)
@@ -223,6 +224,7 @@ class StableStore:
             files.rename(new, self._path)
             files.sync_directory(os.path.dirname(self._path) or ".")
         self._exists = True
+        files.keep_open(self._path)
 
     @contextmanager
     def _tracking_errors(self, *, is_lost: bool = False) -> Iterator[None]:

@@ -27,6 +27,7 @@ from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
 from txconsul.rpc_api.methods import AUTO_CONFIG
 from txconsul.storage.disk_thread import Worker
+from txconsul.storage.file_system import Files
 from txconsul.storage.file_writer import Content, FileWriter
 from txconsul.swim.keyring import KEY_BYTES
 
@@ -48,14 +49,14 @@ class ReceivedConfiguration:
     @ivar response: None before the first one.
     """
 
-    def __init__(self, data_dir: str, worker: Worker, *, has_own_key: bool) -> None:
+    def __init__(self, data_dir: str, worker: Worker, files: Files | None = None, *, has_own_key: bool) -> None:
         """@param has_own_key: the user has set C{encrypt}, which overrides the servers' gossip key."""
         self._has_own_key = has_own_key
         self._fetched_key = b""
         self._use_key: Callable[[bytes], object] = lambda key: None
         self.path = Path(data_dir) / FILE if data_dir else None
         self._worker = worker
-        self._writer = FileWriter(worker)
+        self._writer = FileWriter(worker, files)
         self.response: InitialConfigurationResponse | None = None
 
     @property

@@ -40,7 +40,7 @@ class AutoConfigStart:
         self.services = NetworkServices(network.clock)
         self._environment = environment
         self.received = ReceivedConfiguration(
-            configuration.data_dir, stores.files, has_own_key=bool(configuration.encrypt)
+            configuration.data_dir, stores.files, stores.own_directory, has_own_key=bool(configuration.encrypt)
         )
 
     @property

@@ -32,6 +32,7 @@ from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors
 from txconsul.storage.group_id import GROUP_ID_NAME, encode_group_id, read_group_id
 from txconsul.storage.named_files import FilesInDirectory
+from txconsul.storage.own_directory import OpenDirectory
 from txconsul.storage.repairs import PostponedRepairs
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, SegmentBackend
 from txconsul.storage.segments import TAIL_BYTES_MAX
@@ -146,6 +147,10 @@ class OpenBackend:
             cache_bytes=backend.cache_bytes,
             repair=lambda repair: self._repairs.add(partial(caller.call, SimpleNamespace(repair=repair), "repair")),
         )
+        with DiskErrors(str(directory.raft)):
+            self._files = OpenDirectory(str(directory.raft))
+        if backend.is_built_in:
+            provider = SegmentBackend(provider.name, self._files)
         self._provider, self._caller = provider, caller
         self._stores: RaftStores | None = None
         try:
@@ -209,6 +214,7 @@ class OpenBackend:
                 _log.error("Cannot close the Raft backend {name}: {error}", name=self._provider.name, error=error)
         for worker in self._workers:
             await worker.close()
+        self._files.release()
 
     def _new_worker(self, name: str) -> Worker:
         self._workers.append(self._create_worker(name))
@@ -219,6 +225,7 @@ class OpenBackend:
             snapshots = SnapshotStore(
                 str(directory.snapshots),
                 self._new_worker("snapshots"),
+                files=self._files,
                 entry_checksum=partial(entry_checksum, stores.log),
                 own_group_id=partial(read_group_id, directory.raft),
                 repair=self._repairs.add,

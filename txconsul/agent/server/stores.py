@@ -27,11 +27,12 @@ from txconsul.net.interfaces import IReactor
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
-from txconsul.storage.file_system import FileDenied, Files
+from txconsul.storage.file_system import DiskErrors, FileDenied, Files
 from txconsul.storage.large_files import ScratchFile
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.storage.named_files import FilesInDirectory, FilesInMemory, NamedFiles
+from txconsul.storage.own_directory import OpenDirectory, OwnDirectory
 
 if TYPE_CHECKING:
     from txconsul.agent.server.backends import Backend, OpenBackend
@@ -70,6 +71,7 @@ class Stores(NamedTuple):
     @ivar data_directory: None if Raft's data is in memory.
     @ivar new_scratch_file: makes a temporary file for a restore.
     @ivar log_file: reopens C{log_file}, which may be on another disk.
+    @ivar own_directory: for the agent's other files in the data directory.
     """
 
     node_id: str
@@ -96,6 +98,7 @@ class Stores(NamedTuple):
     raft_files: NamedFiles = _NO_FILES
     new_scratch_file: Callable[[], ScratchFile] = ScratchFile
     log_file: Worker = Inline()
+    own_directory: Files = Files()
 
 
 class _Threads:
@@ -186,6 +189,7 @@ def on_disk(
     directory.open(LOCK_SECONDS)
     with ExitStack() as on_error:
         on_error.callback(directory.close)
+        own_directory = OwnDirectory(path)
         stored_id = _stored_node_id(directory, is_configured=bool(node_id))
         gossip_thread = DiskThread(reactor, "gossip")
         threads = _Threads(reactor)
@@ -200,7 +204,7 @@ def on_disk(
         recovery = None if backend is None else find_peers_file(directory.raft)
         if effective_id != stored_id:
             store_node_id(directory.node_id, effective_id)
-        history = _open_history(directory, reactor) if kv_events else None
+        history, history_files = _open_history(directory, reactor) if kv_events else (None, None)
         if not kv_events and directory.kv_events.exists():
             _log.warn("kv_events is off, so the history in {path} is deleted", path=str(directory.kv_events))
             _delete_history(directory)
@@ -212,8 +216,9 @@ def on_disk(
             await threads.close_file_threads()
             await vote_thread.close()
             await raft.close()
-            if history is not None:
+            if history is not None and history_files is not None:
                 await history.close()
+                history_files.release()
             await gossip_thread.close()
             await threads.signing.close()
         finally:
@@ -238,12 +243,13 @@ def on_disk(
         threads.for_destination,
         vote_thread,
         threads.plugins,
-        CacheDirectory(str(directory.cache), Files(), threads.cache) if uses_cache else None,
-        FilesInDirectory(path),
+        CacheDirectory(str(directory.cache), own_directory, threads.cache) if uses_cache else None,
+        FilesInDirectory(path, own_directory),
         data_directory=directory.path,
-        raft_files=FilesInDirectory(str(directory.raft)),
+        raft_files=FilesInDirectory(str(directory.raft), own_directory),
         new_scratch_file=partial(ScratchFile, threads.scratch, str(directory.path)),
         log_file=threads.log_file,
+        own_directory=own_directory,
     )
 
 
@@ -295,22 +301,31 @@ def _delete_history(directory: DataDirectory) -> None:
     shutil.rmtree(directory.kv_events, ignore_errors=True)
 
 
-def _open_history(directory: DataDirectory, reactor: IReactor) -> SegmentLog:
-    """Open the history of the keys' changes. A damaged one is deleted, so that the server can start."""
+def _open_history(directory: DataDirectory, reactor: IReactor) -> tuple[SegmentLog, OpenDirectory]:
+    """Open the history of the keys' changes with its directory. A damaged one is deleted, so the server can start."""
     from txconsul.storage.segments import SegmentLog  # only for servers
 
     path = directory.kv_events
     thread = DiskThread(reactor, "kv events")
-    path.mkdir(mode=0o700, exist_ok=True)
+
+    def open_log() -> tuple[SegmentLog, OpenDirectory]:
+        path.mkdir(mode=0o700, exist_ok=True)
+        with DiskErrors(str(path)):
+            files = OpenDirectory(str(path))
+        try:
+            return SegmentLog(str(path), thread, files=files), files
+        except BaseException:
+            files.release()
+            raise
+
     try:
-        return SegmentLog(str(path), thread)
+        return open_log()
     except FileDenied:
         raise
     except Corrupt as error:
         _log.warn("The history of the keys' changes is damaged, and is deleted: {error}", error=error)
         _delete_history(directory)
-        path.mkdir(mode=0o700)
-        return SegmentLog(str(path), thread)
+        return open_log()
 
 
 def _refuse_group_without_id(directory: DataDirectory, log: ILogStore, snapshots: ISnapshotStore) -> None:

@@ -137,7 +137,7 @@ class Group:
         self.clock.advance(1.5)
         yield next(server for server in self.servers if server.is_leader)
         for path, server, recorder, one in zip(self.paths, self.servers, recorders, opened, strict=True):
-            progress = (path / "raft-progress").read_bytes()
+            progress = (path / "raft-progress").read_bytes() if killed else b""
             server.stop()
             recorder.stopService()
             if killed:

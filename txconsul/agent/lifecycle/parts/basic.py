@@ -71,7 +71,7 @@ class BasicParts:
         self.failed = failed
         self.warnings = AgentWarnings()
         self.servers_back = ServersBack(clock)
-        self.file_writer = FileWriter(stores.files)
+        self.file_writer = FileWriter(stores.files, stores.own_directory)
         self.disk_usage = DiskUsage(configuration.data_dir, stores.files, clock)
         self.job_registry = JobRegistry(lambda: parent.jobs, clock.seconds, environment.now_utc)
 

@@ -1,0 +1,124 @@
+"""The stores in a directory that is deleted, moved or unmounted while they are open."""
+
+import errno
+import os
+import shutil
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.errors import DiskFull
+from txconsul.records.raft.log import Configuration, Entry
+from txconsul.storage import own_directory
+from txconsul.storage.disk_thread import Inline
+from txconsul.storage.file_system import Files, make_missing
+from txconsul.storage.file_writer import Content, FileWriter, WriteFailed
+from txconsul.storage.named_files import FilesInDirectory
+from txconsul.storage.own_directory import OpenDirectory, OwnDirectory
+from txconsul.storage.segments import SegmentLog
+from txconsul.storage.snapshots import SnapshotStore
+from txconsul.storage.stable import StableStore
+
+
+class DirectoryTests(SynchronousTestCase):
+    def setUp(self):
+        self.data = Path(self.mktemp()).absolute()
+        self.raft = self.data / "raft"
+        (self.raft / "snapshots").mkdir(parents=True)
+        self.files = OpenDirectory(str(self.raft))
+        self.addCleanup(self.files.release)
+        self.log = SegmentLog(str(self.raft), Inline(), segment_bytes=6000, tail_bytes_max=0, files=self.files)
+        self.addCleanup(self.log.close)
+
+    def add_segment(self):
+        self.log.append([Entry(index=self.log.last + 1, term=1, data=bytes(1500))])
+        return self.log.sync()
+
+    def unmount(self):
+        """Remove the data directory, and show another device for everything that is left."""
+        shutil.rmtree(self.data)
+        stat = os.stat
+
+        def on_other_device(*arguments, **options):
+            mode, inode, device, *rest = stat(*arguments, **options)
+            return os.stat_result((mode, inode, device + 1, *rest))
+
+        self.patch(os, "stat", on_other_device)
+
+    def test_oldEntries(self):
+        """The entries of deleted segments can still be read, as a follower needs them."""
+        for _ in range(3):
+            self.add_segment()
+        shutil.rmtree(self.data)
+        self.assertEqual([entry.index for entry in self.log.entries(1, 4, 1 << 20)], [1, 2, 3])
+
+    def test_compaction(self):
+        """A segment that the log has deleted is not kept open, since it would keep its space."""
+        for _ in range(3):
+            self.add_segment()
+        first = self.log.needed_files()[0]
+        shutil.rmtree(self.data)
+        self.log.compact(2)
+        self.assertRaises(FileNotFoundError, self.files.open, first, os.O_RDONLY)
+
+    def test_limit(self):
+        """Only a limited number of files is kept open."""
+        self.patch(own_directory, "KEPT_OPEN_MAX", 1)
+        self.add_segment()
+        self.add_segment()
+        shutil.rmtree(self.data)
+        first, second = self.log.needed_files()
+        os.close(self.files.open(first, os.O_RDONLY))
+        self.assertRaises(FileNotFoundError, self.files.open, second, os.O_RDONLY)
+
+    def test_vote(self):
+        """The file of term and vote is not made again."""
+        stable = StableStore(str(self.raft / "vote"), files=self.files)
+        stable.store(1, "a")
+        shutil.rmtree(self.data)
+        self.successResultOf(self.add_segment())
+        stable.store(2, "b")
+        self.assertEqual((stable.load(), (self.raft / "vote").exists()), ((2, "b"), False))
+
+    def test_otherFileSystem(self):
+        """Nothing makes the directory again on another file system."""
+        files = OwnDirectory(str(self.data))
+        snapshots = SnapshotStore(str(self.raft / "snapshots"), Inline(), files=self.files)
+        self.unmount()
+        self.assertIn("another file system", str(self.failureResultOf(self.add_segment(), DiskFull).value))
+        self.failureResultOf(snapshots.create(1, 1, Configuration(), 1).finish(), DiskFull)
+        self.failureResultOf(FileWriter(files=files).write({self.data / "services/web": Content(b"")}), WriteFailed)
+        self.assertRaises(DiskFull, FilesInDirectory(str(self.data), files).write, "protection", b"")
+        self.assertFalse(self.data.exists())
+
+    def test_denied(self):
+        """If the agent may not make the directory, writes are refused until an operator has made it."""
+        self.add_segment()
+        shutil.rmtree(self.data)
+        make_directory = Files.make_directory
+
+        def deny_data_directory(files, path):
+            if path == str(self.data):
+                raise PermissionError(errno.EACCES, "Permission denied")
+            make_directory(files, path)
+
+        self.patch(Files, "make_directory", deny_data_directory)
+        self.assertIn(f"{self.data} is missing", str(self.failureResultOf(self.add_segment(), DiskFull).value))
+        self.data.mkdir()
+        self.assertEqual(self.successResultOf(self.add_segment()), 2)
+
+    def test_deletedDuringWrite(self):
+        """A deletion while a segment is created refuses only that write."""
+        deletion = self.patch(self.files, "sync", lambda descriptor: shutil.rmtree(self.data))
+        self.failureResultOf(self.add_segment(), DiskFull)
+        deletion.restore()
+        self.assertEqual(self.successResultOf(self.add_segment()), 1)
+
+    def test_symbolicLink(self):
+        """If the data directory is a symbolic link, its target is made again."""
+        link = self.data.with_name("link")
+        link.symlink_to(self.data)
+        files = OwnDirectory(str(link))
+        shutil.rmtree(self.data)
+        make_missing(files, str(link / "raft"))
+        self.assertTrue(self.raft.is_dir())
