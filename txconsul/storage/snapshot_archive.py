@@ -140,6 +140,11 @@ class ArchiveReader:
         self._spool.flush()
         return meta
 
+    @property
+    def state_checksum(self) -> str:
+        """The SHA-256 of the state as hex digits, after L{finish}."""
+        return self._digests[STATE_NAME]
+
     def _verify(self) -> None:
         sums: dict[str, str] = {}
         for line in self._small[SUMS_NAME].decode("utf-8", "replace").splitlines():

@@ -1,21 +1,24 @@
 """A new cluster finds the archives of a lost one. It takes a snapshot every minute, and keeps one."""
 
+import gzip
 import os
 from pathlib import Path
 
 from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.leader.roles import RoleLeader
 from txconsul.agent.server import leader_duties
 from txconsul.agent.snapshots import spared_archives
 from txconsul.agent.snapshots.schedule import ArchiveNames
-from txconsul.agent.snapshots.storage import Directory
+from txconsul.agent.snapshots.storage import Directory, StorageFailed
 from txconsul.leader.cluster_initialization import origin
 from txconsul.state.origin import SPARED_KEY
 from txconsul.testing import MemoryCluster
 
 INTERVAL = 60
+QUIET = {"disable_coordinates": True, "connect": {"enabled": False}}
 
 
 class SparedTests(SynchronousTestCase):
@@ -135,6 +138,121 @@ class SparedTests(SynchronousTestCase):
         last = self.names()[-1]
         self.found()
         self.assertEqual(self.earlier_names(), [first, last])
+
+
+class RestoreTests(SynchronousTestCase):
+    """A cluster with a daily snapshot and two directories replaces one that had a key. It keeps one archive."""
+
+    def setUp(self):
+        self.paths = [Path(self.mktemp()).absolute() for _ in range(2)]
+        self.spared = ArchiveNames("dc1").name(1000)
+        self.other, self.archive = self.saved("other"), self.saved("lost")
+        for path in self.paths:
+            path.mkdir()
+            (path / self.spared).write_bytes(self.archive)
+        self.failing, put = set(), Directory.put
+
+        def put_unless_failing(storage, name, pieces):
+            if Path(storage.location) in self.failing:
+                raise StorageFailed("it fails")
+            put(storage, name, pieces)
+
+        self.patch(Directory, "put", put_unless_failing)
+
+    def saved(self, value):
+        with MemoryCluster(configuration=QUIET) as cluster:
+            cluster.leader().ask("PUT", "/v1/kv/key", value)
+            return cluster.leader().ask("GET", "/v1/snapshot").body
+
+    def found(self, servers=1):
+        destinations = {"local_storage": [{"path": str(path)} for path in self.paths]}
+        settings = {"snapshot": {"interval": "24h", "retain": 1}, "backup_destinations": destinations}
+        self.cluster = MemoryCluster(servers, configuration={"snapshot_agent": settings, **QUIET}).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(2)
+
+    def restore(self, archive):
+        self.assertEqual(self.cluster.leader().ask("PUT", "/v1/snapshot", archive).status, 200)
+        self.cluster.advance(2)
+
+    def contents(self):
+        """Return for each directory what its archives are: spared, or with the lost cluster's key, or other."""
+
+        def kind(path):
+            if path.name == self.spared:
+                return "spared"
+            return "restored" if b"lost" in gzip.decompress(path.read_bytes()) else "other"
+
+        return [[kind(one) for one in sorted(path.iterdir())] for path in self.paths]
+
+    def test_atOnce(self):
+        """An archive of the restored state is taken at once, and replaces the others."""
+        self.found()
+        self.restore(self.archive)
+        self.assertEqual(self.contents(), [["restored"], ["restored"]])
+
+    def test_failingDestination(self):
+        """The spared archive stays at a destination until the new one is verified there."""
+        self.found()
+        self.failing.add(self.paths[1])
+        self.restore(self.archive)
+        self.assertEqual(self.contents(), [["restored"], ["spared", "other"]])
+        self.failing.clear()
+        self.cluster.advance(10)
+        self.assertEqual(self.contents(), [["restored"], ["restored"]])
+
+    @slow
+    def test_election(self):
+        """The next leader keeps it too, and takes only the archive that is missing."""
+        self.found(3)
+        self.failing.add(self.paths[1])
+        self.restore(self.archive)
+        first = os.listdir(self.paths[0])
+        self.cluster.leader().kill()
+        self.cluster.advance(15)
+        self.assertEqual(self.contents(), [["restored"], ["spared", "other"]])
+        self.failing.clear()
+        self.cluster.advance(30)
+        self.assertEqual((self.contents(), os.listdir(self.paths[0])), ([["restored"], ["restored"]], first))
+
+    def test_restartBeforeDeletion(self):
+        """After a restart, the server recognizes the new archive, and releases the spared one without a further one."""
+        self.found()
+        deletions = self.patch(Directory, "delete", lambda storage, name: None)
+        self.restore(self.archive)
+        newest = max(os.listdir(self.paths[0]))
+        (server,) = self.cluster.servers
+        server.kill()
+        deletions.restore()
+        server.start()
+        self.cluster.advance(15)
+        self.assertEqual(os.listdir(self.paths[0]), [newest])
+
+    def test_otherSnapshot(self):
+        """The restore of another snapshot releases nothing, and causes no archive."""
+        self.found()
+        before = sorted(os.listdir(self.paths[0]))
+        self.restore(self.other)
+        self.assertEqual(sorted(os.listdir(self.paths[0])), before)
+
+    def test_otherSnapshotAfterwards(self):
+        """An archive of a later restore does not release the spared one."""
+        self.found()
+        self.failing.update(self.paths)
+        self.restore(self.archive)
+        self.restore(self.other)
+        self.failing.clear()
+        self.cluster.leader().wall_offset = 2 * 24 * 3600
+        self.restore(self.other)
+        self.assertEqual(self.contents(), [["spared", "other"], ["spared", "other"]])
+
+    def test_differentArchives(self):
+        """A destination whose spared archive is another one keeps that, and also gets the restored state at once."""
+        (self.paths[0] / self.spared).unlink()
+        (self.paths[0] / ArchiveNames("dc1").name(999)).write_bytes(self.other)
+        self.found()
+        self.restore(self.archive)
+        self.assertEqual(self.contents(), [["other", "restored"], ["restored"]])
 
 
 class RecordTests(SynchronousTestCase):

@@ -28,6 +28,7 @@ from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.snapshot_archives import SnapshotArchives
 from txconsul.agent.server.state_machine_metrics import MeasuredMachine
 from txconsul.agent.server.stores import Stores
+from txconsul.agent.snapshots.spared_archives import record_after_restore
 from txconsul.agent.timers import ReportingMultiService, cancel
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResolver
@@ -283,7 +284,12 @@ class ServerService(ReportingMultiService, Observer):
             read_indexes.setServiceParent(self)
         self.new_scratch_file = stores.new_scratch_file
         archives = SnapshotArchives(
-            self.consensus, slices, self.new_scratch_file, lambda: self.guards.rewriter, self._on_restore
+            self.consensus,
+            slices,
+            self.new_scratch_file,
+            lambda: self.guards.rewriter,
+            partial(record_after_restore, self.store, environment.new_id),
+            self._on_restore,
         )
         self.context = ServerContext(
             status=AgentStatus(settings.datacenter, True, False, False, False, settings.read_replica),

@@ -36,12 +36,14 @@ class SnapshotArchives:
         slices: TimeSlicer,
         new_file: Callable[[], ScratchFile],
         rewriter: Callable[[], Rewriter | None],
+        kept_records: Callable[[str], bytes],
         restored: Callable[[], object],
     ) -> None:
         """
         Make the access to a server's archives.
 
         @param rewriter: returns what changes each snapshot before it is restored, or None for no change.
+        @param kept_records: gets the checksum of a state before it is restored, and returns records to add at its end.
         @param restored: called when the state was replaced.
         """
         self._consensus = consensus
@@ -49,6 +51,7 @@ class SnapshotArchives:
         self._new_file = new_file
         self._restored = restored
         self._rewriter = rewriter
+        self._kept_records = kept_records
 
     def save(self) -> Deferred[SnapshotDownload]:
         """Take a snapshot now, and return it as an archive."""
@@ -77,8 +80,9 @@ class SnapshotArchives:
         try:
             await self._slices.run_with_waits(state.with_waits(_feed_in_steps(reader, archive)))
             meta = reader.finish()
+            state.write(kept := self._kept_records(reader.state_checksum))
             if (rewriter := self._rewriter()) is None:
-                await self._install(meta, state, meta.size)
+                await self._install(meta, state, meta.size + len(kept))
             else:
                 await self._with_state_file(partial(self._rewrite, rewriter, meta, await state.finish()))
         except Corrupt as error:

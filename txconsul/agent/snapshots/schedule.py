@@ -24,7 +24,13 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.destination_worker import HANGS, DestinationWorker, NewWorker
 from txconsul.agent.snapshots.archive_verification import Restored, Trial, VerificationFailed, Verify
-from txconsul.agent.snapshots.spared_archives import SparedArchives, archives_to_spare
+from txconsul.agent.snapshots.spared_archives import (
+    ArchiveContents,
+    SparedArchives,
+    SparedRecord,
+    archives_to_spare,
+    read_contents,
+)
 from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
@@ -189,6 +195,8 @@ class _Schedule:
         self._archiving, self._spared, self._archives = archiving, spared, archives
         #: The spared archives that the log has named.
         self._named: set[int] = set()
+        #: What the spared archives and the newest one have, by their names, as far as it is known.
+        self._contents: dict[str, ArchiveContents] = {}
         self._interval, self._clock, self._now_utc = interval, clock, now_utc
         self._location = archiving.storage.location
         self._thread = new_worker(self._location)
@@ -197,10 +205,11 @@ class _Schedule:
         self.newest: tuple[int, float] | None = None
         self._stopped = Event()
         self._next: IDelayedCall | None = None
-        self._is_attempting = False
+        self._is_attempting = self._is_outdated = False
         self._failed_attempts = 0
         self._durations = metrics.sample("snapshot_agent.time")
         self._failures = metrics.counter("snapshot_agent.failures")
+        spared.on_restored.append(self._attempt_soon)
 
     def warn_if_unusable(self) -> None:
         """Check the destination in its thread, and log a problem. So a follower names it before it leads."""
@@ -228,15 +237,21 @@ class _Schedule:
         self.newest, self._failed_attempts = None, 0
         cancel(self._next)
 
+    def _attempt_soon(self) -> None:
+        """Decide again whether a snapshot is due: now, or after the running attempt."""
+        self._is_outdated = True
+        if self._next is not None and self._next.active():
+            self._next.reset(0)
+
     def _attempt(self) -> None:
-        self._is_attempting, stopped = True, self._stopped
+        self._is_attempting, self._is_outdated, stopped = True, False, self._stopped
         taking = Deferred.fromCoroutine(self._take_if_due(stopped))
         taking.addErrback(self._on_failure, stopped).addCallback(self._attempt_later, stopped)
 
     def _attempt_later(self, seconds: float, stopped: Event) -> None:
         self._is_attempting = False
         if not self._stopped.is_set():
-            seconds = 0.0 if stopped.is_set() else seconds
+            seconds = 0.0 if stopped.is_set() or self._is_outdated else seconds
             self.job.due_in(seconds)
             self._next = self._clock.callLater(seconds, self._attempt)
 
@@ -275,15 +290,13 @@ class _Schedule:
                 return result
         raise _Stopped
 
-    async def _clean(self, stopped: Event, until: int, files: int) -> None:
+    async def _clean(self, stopped: Event, until: int, spared: Container[int], files: int) -> None:
         seconds = files * DELETION_SECONDS
-        for problem in await self._run(
-            stopped, self._archiving.clean, until, self._spared.times, extra_seconds=seconds
-        ):
+        for problem in await self._run(stopped, self._archiving.clean, until, spared, extra_seconds=seconds):
             _log.warn("Cannot delete an old snapshot: {problem}", problem=problem)
 
     async def _spare_earlier(self, stopped: Event, sizes: Mapping[str, int]) -> None:
-        """Spare the newest archive if it is from before this cluster, and name the spared ones in the log."""
+        """Spare the newest archive if it is from before this cluster."""
         times = self._archiving.names.times(sizes)
         last, found = max(times, default=0), set[int]()
         if self._spared.must_add(last):
@@ -292,7 +305,41 @@ class _Schedule:
                 seconds = sizes[times[last]] / SLOWEST_BYTES_PER_SECOND
                 found = await self._run(stopped, archives_to_spare, *arguments, extra_seconds=seconds)
             await self._spared.add(found, max(int(self._now_utc()), last + 1))
-        present = times.keys() & self._spared.times
+
+    async def _read(self, stopped: Event, name: str, sizes: Mapping[str, int]) -> ArchiveContents:
+        """Return what an archive has; nothing if it cannot be read now. The result is cached."""
+        if name not in self._contents:
+            arguments = self._archiving.storage, name, self._worker.progress
+            seconds = sizes[name] / SLOWEST_BYTES_PER_SECOND
+            contents = await self._run(stopped, read_contents, *arguments, extra_seconds=seconds)
+            if contents is None:
+                return ArchiveContents()
+            self._contents[name] = contents
+        return self._contents[name]
+
+    async def _find_restored(self, stopped: Event, sizes: Mapping[str, int]) -> None:
+        """Mark the spared archives of this destination that have the state which was restored."""
+        times, record = self._archiving.names.times(sizes), self._spared.record
+        needed = {name for taken, name in times.items() if taken in record.spared} | {*list(times.values())[-1:]}
+        self._contents = {name: self._contents[name] for name in needed & self._contents.keys()}
+        for taken in sorted(times.keys() & record.unrestored) if record.restore_id else ():
+            if (await self._read(stopped, times[taken], sizes)).checksum == record.restored_checksum:
+                await self._spared.mark_restored(taken)
+
+    async def _lacks_restored_state(self, stopped: Event, sizes: Mapping[str, int], record: SparedRecord) -> bool:
+        """
+        Return whether a spared archive was restored, and this destination has no archive of the state since then.
+
+        A destination without spared archives lacks nothing. The times of archives prove nothing, since clocks differ.
+        """
+        times = self._archiving.names.times(sizes)
+        if not (record.restored and times.keys() & record.spared):
+            return False
+        return (await self._read(stopped, times[max(times)], sizes)).record.restore_id != record.restore_id
+
+    def _name_spared(self, times: Mapping[int, str]) -> None:
+        """Name the archives in the log that wait for their restore."""
+        present = times.keys() & self._spared.record.unrestored
         for taken in sorted(present - self._named):
             _log.warn(
                 "{name} may be the last backup of an earlier cluster. It stays in addition to retain, until you restore"
@@ -309,16 +356,22 @@ class _Schedule:
             return _FIRST_WRITES_SECONDS
         sizes = await self._run(stopped, archiving.storage.sizes)
         await self._spare_earlier(stopped, sizes)
+        await self._find_restored(stopped, sizes)
+        record = self._spared.record
+        lacks_restored_state = await self._lacks_restored_state(stopped, sizes, record)
         times, now = archiving.names.times(sizes), self._now_utc()
+        self._name_spared(times)
         last = max(times, default=0)
         if last:
             self.newest = last, sizes[times[last]]
             job.succeeded_earlier(now - last)
         await self._run(stopped, archiving.storage.check)
         is_due = not last <= now < last + self._interval  # a time in the future says nothing: a clock was wrong
+        is_due = is_due or lacks_restored_state
         taken = max(int(now), last + 1) if is_due else last
-        if surplus := archiving.surplus(sizes, taken, self._spared.times):  # first, since the disk may be full
-            await self._clean(stopped, taken, len(surplus))
+        spared = record.spared if lacks_restored_state else record.unrestored
+        if surplus := archiving.surplus(sizes, taken, spared):  # first, since the disk may be full
+            await self._clean(stopped, taken, spared, len(surplus))
         if not is_due:
             self._failed_attempts = 0
             job.idle()
@@ -328,6 +381,7 @@ class _Schedule:
         restored = await self._run(stopped, archiving.store, saved, taken, stopped, self._worker.progress)
         seconds = self._clock.seconds() - started
         self.newest, self._failed_attempts = (taken, restored.size), 0
+        self._contents[archiving.names.name(taken)] = ArchiveContents(record)
         job.succeeded()
         self._durations.add(seconds * 1000)
         _log.info(
@@ -340,7 +394,7 @@ class _Schedule:
             size=restored.size,
             location=self._location,
         )
-        await self._clean(stopped, taken, len(surplus) + 1)
+        await self._clean(stopped, taken, record.unrestored, len(surplus) + 1)
         job.idle()  # the deletion may have hung for a while
         return max(0.0, self._interval - seconds)
 

@@ -2,58 +2,106 @@
 Keeps a new cluster from deleting the last backup of the lost one that it replaces.
 
 The first leader of a cluster with scheduled snapshots writes a record to the system metadata. The record lists the
-archives that do not count for C{retain}. So later leaders know them, a restore replaces the list, and the cluster's own
-archives pass it on to a further new cluster. A cluster that was founded by an earlier release has no record.
+archives that do not count for C{retain}. So later leaders know them, and the cluster's own archives pass the list on
+to a further new cluster. A cluster that was founded by an earlier release has no record.
+
+A restore keeps the record, and notes in it what was restored. If that was a spared archive, each destination releases
+it when its own newest archive has that note, and so is of the restored state.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, BinaryIO, cast
+from typing import Any, BinaryIO, NamedTuple, cast
 
 import msgpack
 import msgspec
+from msgspec.structs import replace
 from twisted.internet.defer import DeferredLock
 
 from txconsul.agent.snapshots.storage import Storage, StorageFailed
-from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
+from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, pack, to_wire
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import Corrupt
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.state.origin import SPARED_KEY, is_new_state
-from txconsul.storage.snapshot_archive import open_archive
+from txconsul.state.store import Store
+from txconsul.storage.snapshot_archive import ArchiveReader
 
 #: A server that loses its disk at each start would add an archive each time. So only this many of the oldest stay
 #: spared, and as many of the newest.
 SPARED_MAX = 10
+_PIECE_BYTES = 1 << 16
 
 
-class _Record(msgspec.Struct, frozen=True):
+class SparedRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """
     Archives by the times in their names.
 
     @ivar own_since: this cluster's archives are not older; 0 until it has looked at a destination.
+    @ivar restore_id: a random ID of the last restore; empty if there was none.
+    @ivar restored_checksum: that of the state in the restored archive.
+    @ivar restored: the spared archives that were found to have this checksum.
     """
 
     own_since: int = 0
     spared: tuple[int, ...] = ()
+    restore_id: str = ""
+    restored_checksum: str = ""
+    restored: tuple[int, ...] = ()
+
+    @property
+    def unrestored(self) -> set[int]:
+        """The archives that stay spared even beside an archive of the present state."""
+        return {*self.spared} - {*self.restored}
 
 
-def _decode(text: str | bytes) -> _Record:
+class ArchiveContents(NamedTuple):
+    """What an archive has: its cluster's record, and the checksum of its state if that is known."""
+
+    record: SparedRecord = SparedRecord()
+    checksum: str = ""
+
+
+def _decode(text: str | bytes) -> SparedRecord:
     try:
-        return msgspec.json.decode(text, type=_Record)
+        return msgspec.json.decode(text, type=SparedRecord)
     except msgspec.DecodeError:
-        return _Record()
+        return SparedRecord()
+
+
+def _encode(record: SparedRecord) -> str:
+    return msgspec.json.encode(record).decode()
+
+
+def record_after_restore(store: Store, new_id: Callable[[], str], checksum: str) -> bytes:
+    """
+    Return the running cluster's record, encoded for the end of a state that is about to be restored; empty for none.
+
+    It replaces an earlier record in that state. So no leader ever sees the restored state without it.
+
+    @param checksum: of that state.
+    """
+    entry = store.tables.metadata.rows.get(SPARED_KEY)
+    if entry is None:
+        return b""
+    record = replace(_decode(entry.value), restore_id=new_id(), restored_checksum=checksum, restored=())
+    return bytes([Command.SYSTEM_METADATA]) + pack(to_wire(SystemMetadataEntry)(replace(entry, value=_encode(record))))
 
 
 class SparedArchives:
-    """The record of one datacenter, for all its destinations."""
+    """
+    The record of one datacenter, for all its destinations.
+
+    @ivar on_restored: these are called when a spared archive turns out to be the restored one.
+    """
 
     def __init__(self, server: ServerContext) -> None:
         self._server, self._store = server, server.store
         self._lock = DeferredLock()
+        self.on_restored: list[Callable[[], object]] = []
 
     @property
     def are_known(self) -> bool:
@@ -61,11 +109,11 @@ class SparedArchives:
         return not is_new_state(self._store)
 
     @property
-    def times(self) -> tuple[int, ...]:
-        """The times of the spared archives."""
-        return (self._record() or _Record()).spared
+    def record(self) -> SparedRecord:
+        """The stored record, or an empty one."""
+        return self._record() or SparedRecord()
 
-    def _record(self) -> _Record | None:
+    def _record(self) -> SparedRecord | None:
         entry = self._store.tables.metadata.rows.get(SPARED_KEY)
         return None if entry is None else _decode(entry.value)
 
@@ -78,14 +126,42 @@ class SparedArchives:
 
     async def add(self, times: Iterable[int], own_since: int) -> None:
         """Spare more archives. @param own_since: the earliest time of the next archive."""
+
+        def with_times(record: SparedRecord) -> SparedRecord:
+            spared = sorted({*record.spared, *times})
+            del spared[SPARED_MAX:-SPARED_MAX]
+            return replace(record, own_since=record.own_since or own_since, spared=tuple(spared))
+
+        await self._change(with_times)
+
+    async def mark_restored(self, taken: int) -> None:
+        """Store that a spared archive has the state that was restored."""
+        await self._change(lambda record: replace(record, restored=tuple(sorted({*record.restored, taken}))))
+        for listener in self.on_restored:
+            listener()
+
+    async def _change(self, change: Callable[[SparedRecord], SparedRecord]) -> None:
         term = self._server.term
         async with self._lock:
-            if (record := self._record()) is not None:
-                spared = sorted({*record.spared, *times})
-                del spared[SPARED_MAX:-SPARED_MAX]
-                record = _Record(record.own_since or own_since, tuple(spared))
-                entry = SystemMetadataEntry(key=SPARED_KEY, value=msgspec.json.encode(record).decode())
+            if (record := self._record()) is not None and (changed := change(record)) != record:
+                entry = SystemMetadataEntry(key=SPARED_KEY, value=_encode(changed))
                 await term.propose(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entry))
+
+
+def read_contents(storage: Storage, name: str, progress: Callable[[float], None]) -> ArchiveContents | None:
+    """Read a whole archive, and return what it has; None if it cannot be read now. This blocks."""
+    finder = _RecordFinder(progress)
+    reader = ArchiveReader(cast(BinaryIO, finder))
+    try:
+        with storage.read(name) as archive:
+            while piece := archive.read(_PIECE_BYTES):
+                reader.feed(piece)
+        reader.finish()
+    except (StorageFailed, OSError):
+        return None
+    except (Corrupt, msgpack.UnpackException, ValueError):
+        return ArchiveContents(SparedRecord(spared=finder.record.spared))  # a damaged archive releases no other
+    return ArchiveContents(finder.record, reader.state_checksum)
 
 
 def archives_to_spare(storage: Storage, names: Mapping[int, str], progress: Callable[[float], None]) -> set[int]:
@@ -96,20 +172,17 @@ def archives_to_spare(storage: Storage, names: Mapping[int, str], progress: Call
 
     @param names: of the archives in the storage, by their times.
     """
-    newest, finder = max(names), _RecordFinder(progress)
-    try:
-        with storage.read(names[newest]) as archive, suppress(Corrupt, msgpack.UnpackException, ValueError):
-            open_archive(archive, cast(BinaryIO, finder))
-    except (StorageFailed, OSError):
+    newest = max(names)
+    if (contents := read_contents(storage, names[newest], progress)) is None:
         return {newest, min(names)}
-    return {newest, *names.keys() & finder.record.spared}
+    return {newest, *names.keys() & contents.record.spared}
 
 
 class _RecordFinder:
     """A file that searches a state for the record. Unlike a trial restore, it needs no room for the state."""
 
     def __init__(self, progress: Callable[[float], None]) -> None:
-        self.record = _Record()
+        self.record = SparedRecord()
         self._progress = progress
         self._values = msgpack.Unpacker(raw=True, strict_map_key=False, max_buffer_size=MESSAGE_BYTES_MAX)
         #: The type of the next value. A state is a header, then types and values.
@@ -133,7 +206,4 @@ class _RecordFinder:
             self.record = _decode(entry.get(b"Value", b""))
 
     def flush(self) -> None:
-        pass
-
-    def seek(self, position: int) -> None:
         pass
