@@ -59,8 +59,11 @@ class ConsensusStatus:
 
     @property
     def is_blank(self) -> bool:
-        """Whether this server takes part but belongs to no group yet: nothing is stored."""
-        return self._driver is not None and not self.core.log.last and not self.core.term
+        """
+        Whether this server takes part but belongs to no group yet. It may have term 1, which has no election: then a
+        full disk has refused the first entry.
+        """
+        return self._driver is not None and not self.core.log.last and self.core.term <= 1 and not self.core.vote
 
     @property
     def has_vote(self) -> bool:

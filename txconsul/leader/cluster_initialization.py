@@ -19,7 +19,7 @@ from txconsul.door.server_context import INTERRUPTIONS, ServerContext, Term
 from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
 from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
 from txconsul.endpoints.operator.feature_gates import gate_state, gate_write, log_lack_of_effect, stored_gates
-from txconsul.errors import error_text
+from txconsul.errors import DiskFull, error_text
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
@@ -46,6 +46,8 @@ from txconsul.state.store import Store
 FEATURES = {"virtual-ips": "true", "virtual-ips-term-gateway": "true", FORMAT: FORMAT_OF_ENTRIES}
 #: Seconds before interrupted writes are repeated. Other duties wait longer, so the origin still comes first.
 RETRY_SECONDS = 0.5
+#: The same for writes that a full disk has refused.
+FULL_DISK_SECONDS = 1.0
 _log = Logger("txconsul.leader")
 
 Request = TypeVar("Request")
@@ -67,7 +69,10 @@ class FirstWrite(NamedTuple, Generic[Request]):
 
 
 class FirstWrites(StateWatcher, Generic[Request]):
-    """While leading: write what is missing. An interrupted write is repeated soon, others by the next leader."""
+    """
+    While leading: write what is missing. A write is repeated soon if it was interrupted or found the disk full. Others
+    are repeated by the next leader.
+    """
 
     def __init__(self, server: ServerContext, missing: Callable[[], Iterable[FirstWrite[Request]]], job: Job) -> None:
         """@param missing: one of the functions below. It may look at the state again after each write."""
@@ -101,14 +106,20 @@ class FirstWrites(StateWatcher, Generic[Request]):
             self._job.succeeded()
 
     def _on_failure(self, reason: Failure, write: FirstWrite[Request]) -> bool:
-        """Report a failure, or plan to decide again. Return whether the write was only interrupted."""
-        if is_interrupted := bool(reason.check(*INTERRUPTIONS)):
+        """Report a failure, or plan to decide again. Return whether the write will be repeated."""
+        if reason.check(*INTERRUPTIONS):
             self._check_in(RETRY_SECONDS)
-        elif write.problem:
+            return True
+        if reason.check(DiskFull):  # unlike after NoSpaceAtOthers, the write is in no log
+            self._has_failed = True
+            self._job.failed(error_text(reason))
+            self._check_in(FULL_DISK_SECONDS)
+            return True
+        if write.problem:
             self._has_failed = True
             self._job.failed(f"{write.problem}: {error_text(reason)}", lasting=True)
             _log.emit(write.level, "{problem}: {error}", problem=write.problem, error=error_text(reason))
-        return is_interrupted
+        return False
 
 
 def origin(

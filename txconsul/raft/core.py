@@ -247,9 +247,10 @@ class RaftCore(Elections, Follower):
         """
         Start a new group. Each of its servers may do this, all with the same configuration.
 
-        @raise RequestRefused: this server already has a log or a term, or the configuration is invalid.
+        @raise RequestRefused: this server already has a log, a vote or a later term than the first, or the
+            configuration is invalid.
         """
-        if self.log.last or self.term or not self.members.is_empty():
+        if self.log.last or self.term > 1 or self.vote or not self.members.is_empty():
             raise RequestRefused("bootstrap only works on new clusters")
         data = gomsgpack.encode(changes.check(configuration))
         self._now = now

@@ -35,6 +35,8 @@ from txconsul.serf.server_members import ServerParts, group_of
 #: Attempts to ask a server before it counts as one without a group, and the pauses.
 ATTEMPTS = 6
 RETRY = Backoff(1.0, 32.0)
+#: Seconds before the bootstrap is repeated, if a full disk has refused the first entry.
+FULL_DISK_SECONDS = 10.0
 #: Seconds before L{MissingBootstrap} logs: without C{retry_join}, with it, and again.
 CHECK_SECONDS, JOIN_SECONDS, REMIND_SECONDS = 0.5, 10.0, 60.0
 
@@ -166,7 +168,7 @@ class BootstrapExpect(Service):
             return
         addresses = ", ".join(server.address for server in servers)
         self._log.info("All expected servers are here, bootstrapping the cluster: {addresses}", addresses=addresses)
-        self._is_done = True
+        self._try_again_in(FULL_DISK_SECONDS)
         self._consensus.bootstrap(
             Configuration(servers=tuple(Server(id=server.id, address=server.address) for server in servers))
         )
@@ -204,8 +206,11 @@ class BootstrapExpect(Service):
             server=server.name,
         )
         self._logged_problem = ""
+        self._try_again_in(RETRY.first)
+
+    def _try_again_in(self, seconds: float) -> None:
         cancel(self._next_attempt)
-        self._next_attempt = self._clock.callLater(RETRY.first, self.try_bootstrap)
+        self._next_attempt = self._clock.callLater(seconds, self.try_bootstrap)
 
 
 class MissingBootstrap(Service):

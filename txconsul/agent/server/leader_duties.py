@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from msgspec.structs import replace
@@ -131,11 +132,14 @@ class LeaderDuties(ReportingMultiService):
             self.timers,
             *writers,
             Tombstones(server),
+            # Together, so that a repetition keeps the order: a state with Autopilot's settings no longer counts as new.
             self._first_writes(
-                "origin",
-                lambda: origin(store, datacenter, environment.new_id, takes_snapshots=settings.takes_snapshots),
+                "origin and Autopilot",
+                lambda: chain(
+                    origin(store, datacenter, environment.new_id, takes_snapshots=settings.takes_snapshots),
+                    autopilot_settings(store, datacenter, settings.autopilot),
+                ),
             ),
-            self._first_writes("Autopilot", lambda: autopilot_settings(store, datacenter, settings.autopilot)),
             *(
                 [self._first_writes("feature gates", lambda: feature_gates(store, settings.feature_gates))]
                 if settings.feature_gates
