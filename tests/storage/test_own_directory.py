@@ -103,7 +103,9 @@ class DirectoryTests(SynchronousTestCase):
             make_directory(files, path)
 
         self.patch(Files, "make_directory", deny_data_directory)
-        self.assertIn(f"{self.data} is missing", str(self.failureResultOf(self.add_segment(), DiskFull).value))
+        self.assertIn(
+            f"{self.data}: a directory is missing", str(self.failureResultOf(self.add_segment(), DiskFull).value)
+        )
         self.data.mkdir()
         self.assertEqual(self.successResultOf(self.add_segment()), 2)
 

@@ -31,7 +31,7 @@ class MissingDirectory(OSError):
     """A directory is gone, and was not made again. As on a full disk, nothing was written, and a later try may work."""
 
     def __init__(self, directory: str, reason: str) -> None:
-        super().__init__(errno.ENOENT, f"the directory {directory} is missing, and cannot be made: {reason}")
+        super().__init__(errno.ENOENT, f"a directory is missing, and cannot be made: {reason}", directory)
 
 
 @runtime_checkable
@@ -146,9 +146,9 @@ def make_missing(files: Files, directory: str, on_made: Callable[[str], object] 
     try:
         files.make_directory(directory)
     except OSError as error:
-        if isinstance(error, MissingDirectory) or error.errno in _NO_ROOM:
-            raise
         if not files.is_directory(directory):  # another thread may have made it
+            if isinstance(error, MissingDirectory | FileExistsError) or error.errno in _NO_ROOM:
+                raise
             raise MissingDirectory(directory, f"{error.strerror}. Create it for the agent's user") from None
     if on_made is None:
         files.sync_directory(parent)
@@ -232,7 +232,7 @@ def sync_found_names(files: Files, directory: str) -> None:
 def disk_error(error: OSError, path: str) -> DiskFull | DiskFailed:
     """Convert the error of a failed write: no space, or a disk that cannot be trusted."""
     if isinstance(error, MissingDirectory):
-        return DiskFull(f"the write was refused, reads go on: {error.strerror}")
+        return DiskFull(f"the write was refused, reads go on ({error.filename}: {error.strerror})")
     if error.errno in _NO_ROOM:
         lacks_descriptor = error.errno in (errno.EMFILE, errno.ENFILE)
         text = "no file descriptor is left: the write was refused, reads go on" if lacks_descriptor else DiskFull.text

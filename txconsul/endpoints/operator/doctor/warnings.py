@@ -146,10 +146,10 @@ WARNINGS: Mapping[str, WarningWords] = {
         "The data directory of {}, or a file in it that the next start needs, was deleted or replaced while the agent "
         "runs, or the agent may not access it any more. The log there names the paths. What the agent stores may be "
         "lost when it stops.",
-        "If the files are there, give them back to the agent's user (chown, chmod). If they were only moved, move them "
-        "back. Otherwise, if it is a server, first save the data with 'txconsul snapshot save FILE'. Then replace the "
-        "agent like a lost machine, with an empty data directory. If no other server has the data, restore that "
-        "snapshot.",
+        "If the files are there, give them back to the agent's user (chown, chmod). Otherwise, if it is a server, "
+        "first save the data with 'txconsul snapshot save FILE'. If the files were only moved within their file "
+        "system, stop the agent, and move them back together with any new ones. If not, replace the agent like a lost "
+        "machine, with an empty data directory. If no other server has the data, restore that snapshot.",
         CRITICAL,
     ),
     codes.LOST_REGISTRATION: WarningWords(
