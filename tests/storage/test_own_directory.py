@@ -9,12 +9,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import DiskFull
 from txconsul.records.raft.log import Configuration, Entry
-from txconsul.storage import own_directory
+from txconsul.storage import directory
+from txconsul.storage.directory import OpenDirectory, OwnDirectory
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.file_system import Files, make_missing
 from txconsul.storage.file_writer import Content, FileWriter, WriteFailed
 from txconsul.storage.named_files import FilesInDirectory
-from txconsul.storage.own_directory import OpenDirectory, OwnDirectory
 from txconsul.storage.segments import SegmentLog
 from txconsul.storage.snapshots import SnapshotStore
 from txconsul.storage.stable import StableStore
@@ -63,7 +63,7 @@ class DirectoryTests(SynchronousTestCase):
 
     def test_limit(self):
         """Only a limited number of files is kept open."""
-        self.patch(own_directory, "KEPT_OPEN_MAX", 1)
+        self.patch(directory, "KEPT_OPEN_MAX", 1)
         self.add_segment()
         self.add_segment()
         shutil.rmtree(self.data)

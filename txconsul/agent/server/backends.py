@@ -27,12 +27,11 @@ from txconsul.providers.plugin_calls import PluginCaller, plugin_log
 from txconsul.providers.plugin_proxies import log_proxy, snapshots_proxy, stable_proxy
 from txconsul.storage.backend import RaftStores, StoreContext
 from txconsul.storage.backend_marker import BUILT_IN, MarkerFile, MarkingLog, MarkingStableStore, refuse_other_backend
-from txconsul.storage.directory import DataDirectory, DirectoryRefused
+from txconsul.storage.directory import DataDirectory, DirectoryRefused, OpenDirectory
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors
 from txconsul.storage.group_id import GROUP_ID_NAME, encode_group_id, read_group_id
 from txconsul.storage.named_files import FilesInDirectory
-from txconsul.storage.own_directory import OpenDirectory
 from txconsul.storage.repairs import PostponedRepairs
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, SegmentBackend
 from txconsul.storage.segments import TAIL_BYTES_MAX

@@ -25,14 +25,20 @@ from txconsul.errors import Corrupt
 from txconsul.interfaces import IHistoryStore, ILogStore, IMetricSink, ISnapshotStore, IStableStore
 from txconsul.net.interfaces import IReactor
 from txconsul.records.operator.snapshot import SnapshotMeta
-from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
+from txconsul.storage.directory import (
+    DataDirectory,
+    DirectoryRefused,
+    OpenDirectory,
+    OwnDirectory,
+    load_node_id,
+    store_node_id,
+)
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
 from txconsul.storage.file_system import DiskErrors, FileDenied, Files
 from txconsul.storage.large_files import ScratchFile
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.storage.named_files import FilesInDirectory, FilesInMemory, NamedFiles
-from txconsul.storage.own_directory import OpenDirectory, OwnDirectory
 
 if TYPE_CHECKING:
     from txconsul.agent.server.backends import Backend, OpenBackend
