@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import threading
 from collections import deque
+from contextlib import suppress
 from typing import cast
 from urllib.parse import SplitResult
 
@@ -18,11 +20,14 @@ from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.client import tunnel
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import PORTS
+from txconsul.net.http.tls_files import TLSFiles
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import TLSUnusable, identity
 
 #: Seconds for a connection, unless the request has less.
 DIAL_SECONDS = 30.0
+#: Seconds for which a connection waits for the TLS files. If the disk takes longer, it uses their former contents.
+FILES_SECONDS = 1.0
 
 
 class NetworkRuntime(Runtime):
@@ -68,12 +73,10 @@ class NetworkConnector:
     def __init__(self, runtime: NetworkRuntime, settings: ClientSettings, proxy: SplitResult | None) -> None:
         """@raise ValueError: the address or a file for TLS cannot be used."""
         self._runtime = runtime
-        try:
-            own = identity(settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
-        except TLSUnusable as error:
-            raise ValueError(str(error)) from None
-        name = settings.server_name or ("localhost" if settings.unix else "")
-        tls = TLSOptions(OutgoingTLS(own, name), verify=settings.verify) if settings.scheme == "https" else None
+        self._files = TLSFiles(settings, _tls_options)
+        self._refreshed: Future[None] | None = None
+        tls = self._files.value if settings.scheme == "https" else None
+        self._uses_files = tls is not None and any(settings.tls_files)
         address = proxy.netloc.rpartition("@")[2] if proxy is not None and tls is None else settings.host
         host, port = split_address(address, PORTS[settings.scheme])
         self._target = DialTarget(host or LOOPBACK, port, tls, settings.address if settings.unix else "")
@@ -81,7 +84,11 @@ class NetworkConnector:
 
     async def connect(self) -> AgentStream:
         """@raise TransportFailed: there is no connection."""
-        runtime = self._runtime
+        runtime, target = self._runtime, self._target
+        if self._uses_files:
+            with suppress(TimeoutError), runtime.timeout(FILES_SECONDS):
+                await self._refresh_files()
+            target = target._replace(tls=self._files.value)
         stream, connected = _NetworkStream(runtime), Future[None](runtime)
 
         def finish(result: IProtocol | Failure) -> None:
@@ -91,7 +98,7 @@ class NetworkConnector:
                 runtime.submit(lambda: connected.set_result(None))
 
         factory = factory_for(lambda: stream.protocol)
-        dialing = dial(runtime.network, self._target, factory, DIAL_SECONDS, self._tunnel).addBoth(finish)
+        dialing = dial(runtime.network, target, factory, DIAL_SECONDS, self._tunnel).addBoth(finish)
         try:
             await connected
         except TaskCancelled:
@@ -99,6 +106,38 @@ class NetworkConnector:
             stream.close()
             raise
         return stream
+
+    async def _refresh_files(self) -> None:
+        """Read changed TLS files in a thread, so that the reactor never waits for the disk. One runs at a time."""
+        runtime, clock = self._runtime, self._runtime.network.clock
+        if not hasattr(clock, "callFromThread"):  # a simulation has no threads
+            self._files.refresh()
+            return
+        if self._refreshed is None or self._refreshed.is_done:
+            self._refreshed = refreshed = Future[None](runtime)
+
+            def run() -> None:
+                try:
+                    self._files.refresh()
+                finally:
+                    with suppress(RuntimeError):  # asyncio's loop has been closed
+                        clock.callFromThread(runtime.submit, lambda: refreshed.set_result(None))
+
+            try:
+                threading.Thread(target=run, name="txconsul.client reading", daemon=True).start()
+            except RuntimeError:  # the system allows no more threads
+                refreshed.set_result(None)
+        await self._refreshed
+
+
+def _tls_options(settings: ClientSettings) -> TLSOptions:
+    """Return the options for connections with these settings. @raise ValueError: a file cannot be used."""
+    try:
+        own = identity(settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
+    except TLSUnusable as error:
+        raise ValueError(str(error)) from None
+    name = settings.server_name or ("localhost" if settings.unix else "")
+    return TLSOptions(OutgoingTLS(own, name), verify=settings.verify)
 
 
 class _NetworkStream(AgentStream):

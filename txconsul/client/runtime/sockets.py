@@ -28,7 +28,7 @@ class SocketConnector:
     def __init__(self, dialer: AgentDialer) -> None:
         self._dialer = dialer
         self._would_block: tuple[type[OSError], ...] = (BlockingIOError,)
-        if dialer.context is not None:
+        if dialer.settings.scheme == "https":
             import ssl
 
             self._would_block += (ssl.SSLWantReadError, ssl.SSLWantWriteError)

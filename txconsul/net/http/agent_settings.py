@@ -61,6 +61,11 @@ class ClientSettings(NamedTuple):
             return self
 
     @property
+    def tls_files(self) -> tuple[str, str, str, str]:
+        """The names in C{ca_file}, C{ca_path}, C{client_cert} and C{client_key}."""
+        return self.ca_file, self.ca_path, self.client_cert, self.client_key
+
+    @property
     def host(self) -> str:
         """The value of the C{Host} header."""
         return "localhost" if self.unix else self.address

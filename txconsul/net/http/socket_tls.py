@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from txconsul.language.pem import certificate_blocks, is_plain_pem, plain_pem
 from txconsul.net.http.agent_settings import BadSettings, ClientSettings
 from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http.tls_files import files_below
 from txconsul.net.os_errors import file_error, system_error
 
 #: X509_V_ERR codes of OpenSSL (x509_vfy.h).
@@ -62,7 +63,7 @@ def tls_context(settings: ClientSettings) -> ssl.SSLContext:
     if settings.ca_file:
         _trust_file(context, settings.ca_file, "Error loading CA File: ")
     elif settings.ca_path:
-        for name in _files_below(settings.ca_path):
+        for name in files_below(settings.ca_path):
             _trust_file(context, name, "Error loading CA Path: ")
     elif settings.verify:
         context.load_default_certs()
@@ -115,12 +116,6 @@ def _trust_file(context: ssl.SSLContext, name: str, what: str) -> None:
         context.load_verify_locations(cadata=pem.decode("ascii"))
     except (ssl.SSLError, ValueError):
         raise BadSettings(f"{what}Couldn't parse PEM in: {name}") from None
-
-
-def _files_below(folder: str) -> list[str]:
-    if not os.path.isdir(folder):
-        return [folder]
-    return sorted(os.path.join(where, name) for where, _, names in os.walk(folder) for name in names)
 
 
 def _read_file(name: str, what: str) -> bytes:

@@ -15,6 +15,8 @@ from txconsul.net.os_errors import system_error
 if TYPE_CHECKING:
     from ssl import SSLContext
 
+    from txconsul.net.http.tls_files import TLSFiles
+
 #: Seconds to wait for a connection and for a handshake, as Consul's client does.
 DIAL_SECONDS = 30.0
 HANDSHAKE_SECONDS = 10.0
@@ -24,11 +26,7 @@ _PORTS = {"http": "80", "https": "443"}
 
 
 class AgentDialer:
-    """
-    Makes connections to one agent. TLS is imported only if it is configured.
-
-    @ivar context: None without TLS.
-    """
+    """Makes connections to one agent, each with the present TLS files. TLS is imported only if it is configured."""
 
     def __init__(self, settings: ClientSettings, proxy: SplitResult | None = None) -> None:
         """
@@ -36,14 +34,13 @@ class AgentDialer:
         @raise BadSettings: TLS files cannot be used. They are read even if the scheme is http, as in Consul.
         """
         self.settings = settings
-        self.context: SSLContext | None = None
+        self._tls: TLSFiles[SSLContext] | None = None
         self._proxy = proxy
-        files = (settings.ca_file, settings.ca_path, settings.client_cert, settings.client_key)
-        if settings.scheme == "https" or any(files):
-            from txconsul.net.http.socket_tls import tls_context
+        if settings.scheme == "https" or any(settings.tls_files):
+            from txconsul.net.http import socket_tls, tls_files
 
-            context = tls_context(settings)
-            self.context = context if settings.scheme == "https" else None
+            files = tls_files.TLSFiles(settings, socket_tls.tls_context)
+            self._tls = files if settings.scheme == "https" else None
 
     def dial(self) -> socket.socket:
         """
@@ -55,7 +52,7 @@ class AgentDialer:
         settings, proxy = self.settings, self._proxy
         first = settings if proxy is None else ClientSettings(proxy.netloc.rpartition("@")[2])
         sock = _dial_unix(first.address) if first.unix else _dial_tcp(first)
-        if self.context is None:
+        if self._tls is None:
             return sock
         from txconsul.net.http.socket_tls import start_tls
 
@@ -64,11 +61,11 @@ class AgentDialer:
             if proxy is not None:
                 _open_tunnel(sock, proxy, *_host_and_port(settings))
             name = settings.server_name or ("localhost" if settings.unix else _host_and_port(settings)[0])
-            return start_tls(sock, self.context, name)
+            return start_tls(sock, self._tls.refresh(), name)
 
     def tls_error_text(self, error: OSError) -> str:
         """Return the message for an error of TLS after the handshake; empty for any other error."""
-        if self.context is None:
+        if self._tls is None:
             return ""
         from txconsul.net.http.socket_tls import tls_error_text
 
