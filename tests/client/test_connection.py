@@ -57,6 +57,13 @@ class FailoverTests(ClientTestCase):
         self.cluster.part([self.second.name], ["server1"])
         self.assertIsNotNone(self.result(self.client.kv.get("colour"), 6))
 
+    def test_queueReachesNextAgent(self) -> None:
+        """Reads that wait for a connection while the first agent hangs still get to the second."""
+        self.first.pause(60)
+        reads = [self.client.kv.get("colour") for _ in range(40)]
+        self.cluster.advance(6)
+        self.assertEqual([self.successResultOf(read) for read in reads], [None] * 40)
+
     def test_watch(self) -> None:
         """A watch leaves an agent that has silently gone within seconds."""
         watch = self.client.kv.watch("colour")
@@ -114,6 +121,38 @@ class ServerFailoverTests(ClientTestCase):
         self.others[0].ask("PUT", "/v1/kv/colour", "blue")
         self.assertEqual(self.result(following, 5).text, "blue")
 
+    def is_first_asked(self) -> bool:
+        """Return whether the client sends a read to the first server, which it cannot reach from now on."""
+        self.cluster.part(["program"], [self.first.name])
+        reading = self.client.kv.get("colour")
+        self.cluster.advance(1)
+        return not reading.called
+
+    def test_returnsAfterElection(self) -> None:
+        """A server that knew no leader for a moment is asked first again when it has one."""
+        self.waiting()
+        self.cluster.part([self.first.name], [server.name for server in self.others])
+        self.cluster.advance(12)
+        self.cluster.mend()
+        self.cluster.advance(10)
+        self.assertTrue(self.is_first_asked())
+
+    def test_staysAwayWithoutLeader(self) -> None:
+        """The client does not return to a server that is still cut off."""
+        self.waiting()
+        self.cluster.part([self.first.name], [server.name for server in self.others])
+        self.cluster.advance(30)
+        self.assertFalse(self.is_first_asked())
+
+    def test_closeEndsProbes(self) -> None:
+        """A closed client does not go on probing the server that it has left."""
+        self.waiting().addErrback(lambda failure: failure.trap(StopAsyncIteration))
+        self.cluster.part([self.first.name], [server.name for server in self.others])
+        self.cluster.advance(12)
+        self.result(self.client.close())
+        self.cluster.advance(0.1)
+        self.assertEqual(self.program.network.clock.getDelayedCalls(), [])
+
     def test_othersAreDown(self) -> None:
         """A watch returns to the server without a leader if no other responds, and goes on when that has one again."""
         following = self.waiting()
@@ -134,6 +173,39 @@ class ServerFailoverTests(ClientTestCase):
                 server.kill()
             self.cluster.advance(30)
         self.assertNoResult(following)
+
+
+class QueueTests(ClientTestCase):
+    """A program has more requests than connections, and a timeout of five seconds."""
+
+    def test_hangingAgent(self) -> None:
+        """All fail within the timeout. Those that found no connection were not sent."""
+        self.result(self.client.kv.get("colour"))
+        self.cluster["server1"].pause(60)
+        writes = [self.client.kv.put(f"key{number}", "1") for number in range(50)]
+        self.cluster.advance(5.1)
+        errors = [self.failureResultOf(write, Unreachable).value for write in writes]
+        self.assertEqual([error.was_sent for error in errors[16:]], [False] * 34)
+
+    def test_remainingTime(self) -> None:
+        """A request that gets its connection late has only the rest of its time."""
+        self.cluster["server1"].pause(60)
+        reads = [self.client.kv.get("colour") for _ in range(16)]
+        self.cluster.advance(2)
+        reads.append(self.client.kv.get("colour"))
+        self.cluster.advance(4.9)
+        self.assertNoResult(reads[-1])
+        self.cluster.advance(0.2)
+        for read in reads:
+            self.failureResultOf(read, Unreachable)
+
+    def test_movingQueue(self) -> None:
+        """None fails while the others succeed, although the last one waits longer than the timeout."""
+        self.cluster["server1"].disk.sync_seconds = lambda: 1.5
+        writes = [self.client.kv.put(f"key{number}", "1") for number in range(80)]
+        self.cluster.advance(6)
+        self.assertNoResult(writes[-1])
+        self.assertEqual([self.result(write) for write in writes], [True] * 80)
 
 
 class WatchTests(ClientTestCase):

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.client.simulated import ClientTestCase
 from txconsul.client import Client, Refused
-from txconsul.client.agent import AgentConnections
+from txconsul.client.agents.connections import AgentConnections
 from txconsul.client.mesh.polling import _instance_rows
 from txconsul.net.http.response import Response
 from txconsul.records.mesh.subscriptions import INSTANCES, MeshSubscription

@@ -72,6 +72,17 @@ class SemaphoreTests(HolderTestCase):
             self.release(held.pop(self.inside[0]))
         self.assertEqual((self.most_inside, tokens, self.keys()), (2, sorted(set(tokens)), {}))
 
+    def test_checkLockIgnoresDeletedList(self) -> None:
+        """As the manual says, C{check_lock} passes after the deletion of C{.lock}, until the holder has left."""
+        semaphore = self.client.semaphore("pool", 1)
+        self.result(semaphore.__aenter__())
+        guarded = Transaction().check_lock(semaphore).put("result", "1")
+        with self.assertLogs("txconsul.client", "WARNING"):
+            self.result(self.other.kv.delete("pool/.lock"))
+            self.cluster.advance(1)
+        self.result(self.client.kv.transact(guarded))
+        self.assertEqual((semaphore.is_held, self.keys("result")), (False, {"result": "1"}))
+
     def test_keys(self) -> None:
         """They are those of Go's library."""
         semaphore = self.client.semaphore("/pool/", 3, "me")

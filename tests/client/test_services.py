@@ -308,6 +308,11 @@ class RegistrationTests(ClientTestCase):
 
         self.assertIn("service name", str(self.assertRaises(Refused, self.result, serve())).lower())
 
+    def test_forbiddenScript(self) -> None:
+        """A script check that the agent forbids is an error at once, although its status is 500."""
+        registration = self.client.services.registered("web", 80, check={"Args": ["true"], "Interval": "10s"})
+        self.assertIn("Scripts are disabled", str(self.assertRaises(Refused, self.result, registration.open())))
+
     def test_refusedSuccessor(self) -> None:
         """A refused registration does not deregister the instance that has its ID."""
         self.result(self.client.services.register("web", 80, id="web-80"))
@@ -317,11 +322,13 @@ class RegistrationTests(ClientTestCase):
 
     def test_lostResponse(self) -> None:
         """An instance is also deregistered if the response to its registration was lost."""
-        self.result(self.client.services.healthy("web"))  # opens the connection
-        self.cluster.wire.cut(["server1"], ["program"])
+        self.cluster["server1"].disk.sync_seconds = lambda: 0.5
         registration = self.client.services.registered("web", 80)
+        opening = registration.open()
+        self.cluster.advance(0.25)
+        self.cluster.wire.cut(["server1"], ["program"])
         with self.assertLogs(LOG, "WARNING"):
-            self.result(registration.open())
+            self.result(opening)
         self.assertEqual(self.healthy(), ["web-80"])
         self.cluster.mend()
         self.result(registration.close())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.client.simulated import ClientTestCase
 from txconsul.client import Client, ClientError, Transaction
-from txconsul.client.agent import AgentConnections
+from txconsul.client.agents.connections import AgentConnections
 from txconsul.net.http.response import Response
 
 LOG = "txconsul.client"

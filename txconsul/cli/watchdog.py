@@ -53,7 +53,7 @@ class Watchdog:
 
         The probe is that of the Python client, which is imported only now, so that commands start quickly.
         """
-        from txconsul.client.agent import AgentAddress, AgentConnections
+        from txconsul.client.agents.connections import AgentAddress, AgentConnections
         from txconsul.client.runtime.call import BlockingCall
         from txconsul.client.runtime.sockets import SocketConnector
         from txconsul.client.runtime.thread import thread_runtime

@@ -6,7 +6,7 @@ import logging
 from abc import ABC, abstractmethod
 from collections.abc import Container
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 from weakref import WeakValueDictionary
 
 from txconsul.client.connection import Connection
@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 CLEANUP_SECONDS = 1.0
 #: Seconds between two attempts to open a suspended block again.
 _REOPEN_SECONDS = 2.0
+
+_Kind = TypeVar("_Kind", bound="Block[Any]")
 
 #: The blocks that this process has opened, by their C{id}.
 _opened: WeakValueDictionary[int, Block[Any]] = WeakValueDictionary()
@@ -225,15 +227,16 @@ def suspend_blocks(kind: type[Block[Any]], addresses: Container[str]) -> list[Ex
     @param kind: its C{_close} must do nothing the second time.
     @param addresses: by which clients name the agent.
     """
-    return [ExternalTask(block._connection.runtime, block._suspend()) for block in _find_blocks(kind, addresses)]
+    return [ExternalTask(block._connection.runtime, block._suspend()) for block in find_blocks(kind, addresses)]
 
 
 def resume_blocks(kind: type[Block[Any]], addresses: Container[str]) -> None:
     """Open the blocks that L{suspend_blocks} has closed, unless their users have left them."""
-    for block in _find_blocks(kind, addresses):
+    for block in find_blocks(kind, addresses):
         block._connection.runtime.submit(block._resume)
 
 
-def _find_blocks(kind: type[Block[Any]], addresses: Container[str]) -> list[Block[Any]]:
+def find_blocks(kind: type[_Kind], addresses: Container[str]) -> list[_Kind]:
+    """Return the blocks of a class that this process has opened at an agent. Some may be closed again."""
     blocks = [reference() for reference in _opened.valuerefs()]  # a copy, since other threads add to it
     return [block for block in blocks if isinstance(block, kind) and block._connection.first_address in addresses]

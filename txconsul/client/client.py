@@ -79,7 +79,8 @@ class BaseClient(Part[Mode]):
             agent is used when one fails; services are registered only at the first.
         @param ca_file: PEM file of the trusted authorities, instead of the system's.
         @param client_cert: PEM file of a certificate; C{client_key} is that of its key.
-        @param timeout: seconds for a request. Blocking queries have more.
+        @param timeout: seconds for a request at each agent. Blocking queries have more. The wait for a free connection
+            counts too, since the last success of another request.
         @param idle_max: idle connections that stay open. With 0, L{close} is not necessary.
         @param watches_max: blocking queries at a time. More watches than that take turns, and see changes later.
         @param network: for an asynchronous client: runs it in this network's event loop, as that of a simulation.

@@ -6,12 +6,15 @@ import weakref
 from collections.abc import Callable, Container, Coroutine, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from copy import copy
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import unquote, urlencode, urlsplit
 
-from txconsul.client.agent import AgentAddress, AgentConnections, KnowsNoLeader
+from txconsul.client.agents.connections import AgentAddress, AgentConnections, KnowsNoLeader
+from txconsul.client.agents.failover import Failover
+from txconsul.client.agents.request_queue import RequestQueue
+from txconsul.client.agents.response_lines import ResponseLines
 from txconsul.client.errors import NO_AGENT, Closed, Refused, Unreachable
-from txconsul.client.response_lines import ResponseLines
 from txconsul.client.runtime.sockets import SocketConnector
 from txconsul.client.runtime.tasks import Limit, Runtime, Scope, Task
 from txconsul.client.runtime.thread import thread_runtime
@@ -68,10 +71,10 @@ class _Pool:
         self.runtime = runtime
         connect_seconds = CONNECT_SECONDS if len(addresses) > 1 else None
         self.agents = [AgentConnections(runtime, address, options.idle_max, connect_seconds) for address in addresses]
-        self.current = 0  # the agent that is asked first
-        self.ordinary = Limit(runtime, options.requests_max)
-        self.urgent = Limit(runtime, options.requests_max)
-        self.registrations = Limit(runtime, options.requests_max)
+        self.failover = Failover(runtime, self.agents)
+        self.ordinary = RequestQueue(runtime, options.requests_max, len(addresses))
+        self.urgent = RequestQueue(runtime, options.requests_max, len(addresses))
+        self.registrations = RequestQueue(runtime, options.requests_max, 1)
         self.watches = Limit(runtime, options.watches_max)
         self.long_waits: list[Scope] = []
         self.take_turns_until = 0.0
@@ -170,6 +173,7 @@ class Connection:
         if (pool := self._last_pool) is not None:
             old = pool.agents[0]
             pool.agents = [AgentConnections(pool.runtime, self._addresses[0], self._options.idle_max, None)]
+            pool.failover = Failover(pool.runtime, pool.agents)
             pool.runtime.submit(lambda: old.give_up("the client uses another agent now"))
 
     def _address(self, settings: ClientSettings, environment: Mapping[str, str]) -> AgentAddress:
@@ -240,6 +244,7 @@ class Connection:
                 while running := [task for task in pool.cleanups if not task.is_done]:
                     await running[0].wait()
         finally:
+            pool.failover.stop()
             pool.close_idle()
         await self.sleep(0)  # Twisted closes sockets in the next turn
 
@@ -268,13 +273,16 @@ class Connection:
         @raise Unreachable: there is no response.
         @raise Refused: the response has another status.
         """
-        async with self._pool.ordinary if timeout is None else self._pool.urgent:
-            return await self._send(method, path, params, body, allowed, timeout or self.timeout, repeatable=repeatable)
+        queue = self._pool.ordinary if timeout is None else self._pool.urgent
+        send = partial(self._send, method, path, params, body, allowed, repeatable=repeatable)
+        return await queue.send(f"{method} {path}", timeout or self.timeout, send)
 
-    async def put_for_registration(self, path: str, body: bytes = b"", allowed: Container[int] = ()) -> Response:
-        """Send a PUT that does not wait for other kinds of requests, so that no check expires meanwhile."""
-        async with self._pool.registrations:
-            return await self._send("PUT", path, _NONE, body, allowed, self.timeout)
+    async def request_for_registration(
+        self, method: str, path: str, body: bytes = b"", allowed: Container[int] = (), params: Params = _NONE
+    ) -> Response:
+        """Send a request that does not wait for other kinds of requests, so that no check expires meanwhile."""
+        send = partial(self._send, method, path, params, body, allowed)
+        return await self._pool.registrations.send(f"{method} {path}", self.timeout, send)
 
     async def open_lines(self, path: str, body: bytes, seconds: float) -> ResponseLines:
         """Send a POST to the first agent. See L{AgentConnections.open_lines}."""
@@ -294,8 +302,8 @@ class Connection:
         pool = self._pool
         longest = max(TURN_SECONDS, min(wait_max, WAIT_SECONDS))
         if not index:
-            async with pool.ordinary:
-                return await self._send("GET", path, params, b"", allowed, self.timeout, probed=True)
+            send = partial(self._send, "GET", path, params, b"", allowed, probed=True)
+            return await pool.ordinary.send(f"GET {path}", self.timeout, send)
         while True:
             if pool.watches.is_full:
                 pool.take_turns_until = self.seconds() + WAIT_SECONDS
@@ -330,8 +338,8 @@ class Connection:
         pool = self._pool
         query = urlencode({**self._params, **params}, doseq=True, errors="surrogateescape")
         target = f"{path}{'&' if '?' in path else '?'}{query}" if query else path
-        count = len(pool.agents)
-        order = [0] if path.startswith("/v1/agent/") else [(pool.current + step) % count for step in range(count)]
+        count, first = len(pool.agents), pool.failover.current
+        order = [0] if path.startswith("/v1/agent/") else [(first + step) % count for step in range(count)]
         failures: list[str] = []
         leaderless = None  # the first agent that knew no leader. It is asked again at the end, and then waits for one.
         while True:
@@ -355,8 +363,7 @@ class Connection:
             except (Unreachable, Refused) as error:
                 if isinstance(error, Refused) and not error.is_temporary:
                     raise
-                if pool.current == number:
-                    pool.current = (number + 1) % count
+                pool.failover.leave(number, error)
                 failures.append(str(error))
                 if isinstance(error, KnowsNoLeader) and leaderless is None:
                     order.append(leaderless := number)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from txconsul.errors import TxconsulError, is_unknown_method
 
 #: Parts of the messages of errors that only other settings or arguments can cure. Agents send status 500 for many.
-_PERMANENT_REFUSALS = ("Invalid Session TTL", "Invalid Behavior", "No path to datacenter")
+_PERMANENT_REFUSALS = ("Invalid Session TTL", "Invalid Behavior", "No path to datacenter", "Scripts are disabled")
 _PERMANENT_FAILURES = ("x509: ", "remote error: tls: ", "HTTP response to HTTPS client", "invalid port", "many colons")
 NO_AGENT = "is not the address of an agent's HTTP API"
 

@@ -79,8 +79,8 @@ class Lock(Block[Mode]):
         # A session can end at any moment, for example with the removal of its node. Only the lock delay then keeps the
         # next holder waiting, so one without contact must give up within that time.
         self._trusted_seconds = self._lock_delay if lock_delay is None and not hold_for_ttl else ttl
-        # A session that was given up early would block the key until the servers end it, after twice its TTL.
-        self._end_retry_seconds = 2 * ttl if self._trusted_seconds < ttl else 0
+        # A session that is not ended blocks the key until the servers end it, after twice its TTL.
+        self._session_lifetime = 2 * ttl
         # With hold_for_ttl, a holder with a hanging agent gives up only after the TTL. If the lock delay cannot be as
         # long, the session must not end earlier, with the node's check.
         self._ends_with_node = lock_delay is not None or ttl <= LOCK_DELAY_MAX
@@ -218,7 +218,7 @@ class Lock(Block[Mode]):
             if token and session.seconds_left:  # servers keep a session for longer than this client trusts it
                 self.fencing_token = token
                 return session
-            self._connection.clean_up(session.end(self._release, self._end_retry_seconds))
+            self._connection.clean_up(session.end(self._release, self._session_lifetime))
 
     async def _acquire_when_free(self, session: RenewedSession) -> int:
         """
@@ -343,7 +343,7 @@ class Lock(Block[Mode]):
         if ended is not None:
             ended.set_result(None)
         if session is not None:
-            await session.end(self._release, self._end_retry_seconds)
+            await session.end(self._release, self._session_lifetime)
 
     async def _release(self, session: RenewedSession) -> None:
         """Release the lock. This changes nothing if the session does not hold it."""

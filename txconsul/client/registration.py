@@ -6,13 +6,14 @@ import json
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Literal, get_args
+from typing import Any, Literal, get_args
 
-from txconsul.client import named_ports
-from txconsul.client.blocks import Block
+from txconsul.client import former_checks, named_ports
+from txconsul.client.blocks import Block, find_blocks
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Mode, operation
+from txconsul.client.retries import retry_in_background
 from txconsul.client.runtime.tasks import Future, Limit, Task
 from txconsul.client.worker_lock import WorkerLock
 from txconsul.codec.apipath import api_path
@@ -54,12 +55,12 @@ class Registration(Block[Mode]):
         self.id = str(definition["ID"])
         super().__init__(connection, f"the registration of service {self.id!r}")
         self._check_id = f"service:{self.id}"
-        self._check = {"CheckID": self._check_id, "Name": "The program runs", "TTL": f"{ttl:.10g}s"}
+        self._check = {"CheckID": self._check_id, "Name": former_checks.PROGRAM_CHECK, "TTL": f"{ttl:.10g}s"}
         self._definition = definition
         self._status, self._reason = "passing", ""
         self._sending: Limit  # one status at a time, so that an old one cannot arrive after a new one
         self._drain = drain
-        self._interval = ttl / 3
+        self._ttl, self._interval = ttl, ttl / 3
         self._workers: WorkerLock | None = None
         self._failure = ""
         #: The token with which the instance was registered last; None before that.
@@ -154,18 +155,49 @@ class Registration(Block[Mode]):
             await self._connection.sleep(self._drain)
 
     async def _deregister(self, registering: Task[object], workers: WorkerLock | None) -> bool:
+        connection, times_closed = self._connection, self._connection.times_closed
         await registering.wait()  # or it could arrive later
+        try:
+            await self._deregister_if_last(workers)
+        except ClientError as error:
+            _log.warning("service %s is not deregistered: %s", self.id, error)
+            if error.is_temporary and connection.times_closed == times_closed:
+                retry_in_background(connection, lambda: self._deregister_late(workers), self._ttl)
+            return False
+        return True
+
+    async def _deregister_if_last(self, workers: WorkerLock | None) -> None:
         try:
             if workers is None or workers.leave():
                 path = api_path("/v1/agent/service/deregister", self.id)
-                await self._connection.put_for_registration(path, allowed=(404,))
-        except ClientError as error:
-            _log.warning("service %s is not deregistered: %s", self.id, error)
-            return False
+                await self._connection.request_for_registration("PUT", path, allowed=(404,))
         finally:
             if workers is not None:
                 workers.close()
-        return True
+
+    async def _deregister_late(self, workers: WorkerLock | None) -> None:
+        """Repeat a deregistration that has failed, unless a successor has taken the instance over meanwhile."""
+        if not await self._is_own_definition_registered():
+            return
+        opened = find_blocks(Registration, [self._connection.first_address])
+        network = self._connection.network  # simulations use the same addresses, and have no workers' lock
+        if any(one.id == self.id and one._is_in_use and one._connection.network is network for one in opened):
+            return
+        try:
+            if workers is not None and not workers.join():  # another worker is deregistering it
+                return
+        except OSError:  # nothing shows whether there is a successor
+            return
+        await self._deregister_if_last(workers)
+
+    async def _is_own_definition_registered(self) -> bool:
+        """Return whether the agent has the instance as this object has registered it."""
+        checks = await former_checks.checks_of(self._connection, self.id)
+        if checks.get(self._check_id, {}).get("Name") != former_checks.PROGRAM_CHECK:
+            return False
+        response = await self._connection.request_for_registration("GET", api_path("/v1/agent/service", self.id))
+        found = response.json()
+        return found.get("Service") == self._definition["Name"] and _details(found) == _details(self._definition)
 
     def _is_simulated(self) -> bool:
         """Whether the host exists only in memory, and so has no files and no other processes."""
@@ -220,15 +252,20 @@ class Registration(Block[Mode]):
         path = api_path("/v1/agent/check/update", self._check_id)
         async with self._sending:
             body = json.dumps({"Status": self._status, "Output": self._reason}).encode()
-            await self._connection.put_for_registration(path, body, allowed)
+            await self._connection.request_for_registration("PUT", path, body, allowed)
 
     async def _register(self) -> None:
         check = self._check | {"Status": self._status, "DeregisterCriticalServiceAfter": DEREGISTER_AFTER}
-        body = json.dumps({**self._definition, "Check": check}).encode()
-        request = self._connection.put_for_registration("/v1/agent/service/register", body)
+        request = former_checks.register(self._connection, self._definition, check)
         self._registering = self._connection.runtime.spawn(request)  # it goes on if this is cancelled
         with named_ports.explained(self._definition):
             await self._registering
         self._token = self._connection.first_agent.settings.token
         # A definition has no output, and a check that the agent already has keeps its status.
         await self._send_status(allowed=(404,))
+
+
+def _details(service: Mapping[str, Any]) -> tuple[object, ...]:
+    """Return the values that are equal in the definition of an instance and in the agent's response about it."""
+    ports = named_ports.ports_of(service) or service.get("Port") or 0
+    return service.get("Address") or "", ports, list(service.get("Tags") or ()), service.get("Meta") or {}

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from txconsul.client.connection import Connection, Params
 from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.retries import retry_in_background
 from txconsul.client.runtime.tasks import Function, Task, TaskCancelled
 from txconsul.codec.apipath import api_path
 
@@ -17,8 +18,6 @@ from txconsul.codec.apipath import api_path
 RELEASE, DELETE = "release", "delete"
 FORBIDDEN, _GONE = 403, 404
 
-#: Seconds between two attempts to end a session.
-_END_RETRY_SECONDS = 5.0
 #: Why a session expires if no request has failed.
 _PAUSED = "this process was paused"
 
@@ -155,12 +154,13 @@ class RenewedSession:
         self._writing = writing = self._connection.runtime.spawn(request)
         return await writing
 
-    async def end(self, release: _Release | None = None, retry_seconds: float = 0) -> None:
+    async def end(self, release: _Release | None = None, lifetime: float = 0) -> None:
         """
-        End the session. If that fails, it ends after its TTL.
+        End the session.
 
         @param release: called before, if there was a L{write}. Without it, the end would start a lock delay.
-        @param retry_seconds: how long to try again in the background during an outage, unless the client is closed.
+        @param lifetime: seconds after which the servers end the session. If it is given, an attempt that meets an
+            outage is repeated in the background.
         """
         connection, times_closed = self._connection, self._connection.times_closed
         self.close()
@@ -170,8 +170,8 @@ class RenewedSession:
             await self._end_once(release)
         except ClientError as error:
             _log.warning("session %s was not ended: %s", self.id, error)
-            if retry_seconds and connection.times_closed == times_closed:
-                connection.runtime.spawn(connection.until_closed(self._retry_end(release, retry_seconds)))
+            if lifetime and error.is_temporary and connection.times_closed == times_closed:
+                retry_in_background(connection, lambda: self._end_once(release), lifetime)
 
     async def _end_once(self, release: _Release | None) -> None:
         try:
@@ -182,17 +182,6 @@ class RenewedSession:
                 raise
         if self.id:
             await destroy(self._connection, self.id)
-
-    async def _retry_end(self, release: _Release | None, seconds: float) -> None:
-        deadline = self._connection.seconds() + seconds
-        while self._connection.seconds() < deadline:
-            await self._connection.sleep(_END_RETRY_SECONDS)
-            try:
-                await self._end_once(release)
-                return
-            except ClientError as error:
-                if not error.is_temporary:
-                    return
 
     def close(self) -> None:
         """Stop renewing the session."""

@@ -124,7 +124,8 @@ class Transaction:
         """
         Fail unless the present acquisition of a lock or semaphore still lasts. The result is None.
 
-        The servers decide that, so a holder that was paused cannot write.
+        The servers decide that, so a holder that was paused cannot write. For a semaphore they check the holder's own
+        key, and do not notice that C{.lock} was deleted.
 
         @raise LockLost: it is not held now.
         """

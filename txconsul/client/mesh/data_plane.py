@@ -17,12 +17,12 @@ from weakref import WeakSet, WeakValueDictionary
 from msgspec.structs import replace
 
 from txconsul.backoff import Backoff
+from txconsul.client.agents.response_lines import ResponseLines, SilentAgent
 from txconsul.client.connection import ClientOptions, Connection
 from txconsul.client.errors import ClientError, Refused, Unreachable
 from txconsul.client.mesh.mesh_log import log
 from txconsul.client.mesh.polling import poll
 from txconsul.client.mesh.subscribed import Subscribed
-from txconsul.client.response_lines import ResponseLines, SilentAgent
 from txconsul.client.runtime.tasks import Function, Future, Scope, Task
 from txconsul.codec.json import encode
 from txconsul.records.mesh.subscriptions import (

@@ -234,7 +234,8 @@ class Limit:
         """Whether the next task has to wait."""
         return not self._free
 
-    async def __aenter__(self) -> None:
+    async def acquire(self) -> None:
+        """Wait for a free place, and take it."""
         if self._free:
             self._free -= 1
             return
@@ -244,15 +245,19 @@ class Limit:
             await turn
         except TaskCancelled:
             if turn.is_done:
-                self._release()
+                self.release()
             else:
                 self._waiting.remove(turn)
             raise
 
-    async def __aexit__(self, kind: object, error: object, trace: object) -> None:
-        self._release()
+    async def __aenter__(self) -> None:
+        await self.acquire()
 
-    def _release(self) -> None:
+    async def __aexit__(self, kind: object, error: object, trace: object) -> None:
+        self.release()
+
+    def release(self) -> None:
+        """Give a place to the next task."""
         if self._waiting:
             self._waiting.popleft().set_result(None)
         else:

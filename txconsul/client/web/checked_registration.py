@@ -9,7 +9,6 @@ from typing import Any
 from txconsul.client.operations import Asynchronous
 from txconsul.client.registration import Registration
 from txconsul.client.web.parent_registration import WORKER_ENDS, WORKER_SERVES, tell_parent
-from txconsul.codec.apipath import api_path
 from txconsul.language.host_port import join_address
 
 _CHECK = {"Name": "The application responds", "Interval": "5s", "Timeout": "5s"}
@@ -41,9 +40,6 @@ class CheckedRegistration(Registration[Asynchronous]):
     async def _register(self) -> None:
         if not self._path:
             await super()._register()
-            if await self._existing_check():  # a killed predecessor has left it, and it would fail forever
-                path = api_path("/v1/agent/check/deregister", self._http_check_id)
-                await self._connection.request("PUT", path, allowed=(404,))
             return
         host = self._definition["Address"] or await self._node_address()
         await self._register_with_check(host or "127.0.0.1")

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from typing import NamedTuple
 from urllib.parse import SplitResult, urljoin, urlsplit
 
+from txconsul.client.agents.response_lines import ResponseLines
 from txconsul.client.errors import Unreachable
-from txconsul.client.response_lines import ResponseLines
 from txconsul.client.runtime.tasks import AgentStream, Runtime, Scope, Task
 from txconsul.net.http import USER_AGENT
 from txconsul.net.http.agent_settings import ClientSettings

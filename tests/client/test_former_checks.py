@@ -1,0 +1,139 @@
+"""A program starts after its predecessor was killed. Its token may only write its service."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.client.simulated import Program
+from txconsul.client import Refused, former_checks
+from txconsul.testing import MemoryCluster
+
+FAILING = {"TCP": "127.0.0.1:1", "Interval": "10s"}
+PROGRAM = "service:web"
+
+
+class SuccessorTests(SynchronousTestCase):
+    """The instance C{web}."""
+
+    def setUp(self):
+        acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "root", "agent": "root"}}
+        self.cluster = MemoryCluster(configuration={"acl": acl}).start()
+        self.addCleanup(self.cluster.stop)
+        self.ask("PUT", "/v1/acl/policy", {"Name": "web", "Rules": 'service "web" { policy = "write" }'})
+        self.token = self.ask("PUT", "/v1/acl/token", {"Policies": [{"Name": "web"}]}).json()["SecretID"]
+
+    def ask(self, method, path, body=b""):
+        response = self.cluster["server1"].ask(method, path, body, headers={"X-Consul-Token": "root"})
+        self.assertEqual(response.status, 200, response.text)
+        return response
+
+    def run_program(self, check=None, id="web", **options):
+        """Register the instance from a new program, which does nothing afterwards."""
+        program = Program(self.cluster, f"program{len(self.cluster.wire.hosts)}", token=self.token)
+        registration = program.client.services.registered("web", 80, id=id, check=check, **options)
+        self.cluster.result(Deferred.fromCoroutine(registration.__aenter__()))
+        program.pause(3600)
+
+    def run_old_program(self, *checks):
+        """Register the instance as 0.11.0 does."""
+        own = {"CheckID": PROGRAM, "Name": "The program runs", "TTL": "30s", "Status": "passing"}
+        self.ask("PUT", "/v1/agent/service/register", {"Name": "web", "Port": 80, "Check": own, "Checks": checks})
+
+    def add_checks_of_others(self):
+        """Add checks as an operator does, and return their IDs."""
+        for id, fields in (("ping", FAILING), ("manual", {"TTL": "1h"}), (f"{PROGRAM}:3", FAILING)):
+            self.ask("PUT", "/v1/agent/check/register", {"ID": id, "Name": id, "ServiceID": "web", **fields})
+        self.ask("PUT", "/v1/agent/service/maintenance/web?enable=true")
+        return {"ping", "manual", f"{PROGRAM}:3", "_service_maintenance:web"}
+
+    def checks(self):
+        return set(self.ask("GET", "/v1/agent/checks").json())
+
+    def test_healthy(self):
+        """A release without a check is healthy, whatever the predecessor's check was called."""
+        for names in ({}, {"CheckID": "own"}, {"checkid": "own", "Name": "Own", "Timeout": "1s"}):
+            self.run_program(FAILING | names)
+            self.assertEqual(len(self.checks()), 2)
+            self.run_program()
+            self.assertEqual(len(self.ask("GET", "/v1/health/service/web?passing").json()), 1, names)
+
+    def test_otherCheck(self):
+        """A release with another check has only that one."""
+        self.run_program(FAILING)
+        self.run_program(FAILING | {"CheckID": "new"})
+        self.assertEqual(self.checks(), {PROGRAM, "new"})
+
+    def test_sameCheck(self):
+        """A check that both releases have keeps its status."""
+        self.run_program({"TTL": "1h"})
+        self.ask("PUT", f"/v1/agent/check/warn/{PROGRAM}:2")
+        self.run_program({"TTL": "1h"})
+        self.assertEqual(self.ask("GET", "/v1/agent/checks").json()[f"{PROGRAM}:2"]["Status"], "warning")
+
+    def test_otherType(self):
+        """A check of another type starts anew, although it has the same ID."""
+        self.run_program(FAILING)
+        self.run_program({"TTL": "1h", "Status": "passing"})
+        self.assertEqual(self.ask("GET", "/v1/agent/checks").json()[f"{PROGRAM}:2"]["Status"], "passing")
+
+    def test_othersStay(self):
+        """The checks that others have added stay, and so does the maintenance mode."""
+        self.run_program(FAILING)
+        others = self.add_checks_of_others()
+        self.run_program()
+        self.assertEqual(self.checks(), {PROGRAM, *others})
+
+    def test_oldPredecessor(self):
+        """The checks of 0.11.0 are told from those of others without a list."""
+        self.run_old_program(
+            FAILING | {"Name": "Numbered", "Timeout": "1s"},
+            FAILING | {"CheckID": "unnamed", "Timeout": "1s"},
+            FAILING | {"CheckID": "named", "Name": "Named"},
+            FAILING | {"CheckID": f"{PROGRAM}:exposed", "Name": "The application responds", "Timeout": "5s"},
+        )
+        others = self.add_checks_of_others()
+        self.run_program()
+        self.assertEqual(self.checks(), {PROGRAM, *others})
+
+    def test_noProgram(self):
+        """The checks of a definition stay if no program has registered it."""
+        self.ask("PUT", "/v1/agent/service/register", {"Name": "web", "Checks": [FAILING, FAILING]})
+        self.run_program()
+        self.run_program()
+        self.assertEqual(self.checks(), {PROGRAM, f"{PROGRAM}:1", f"{PROGRAM}:2"})
+
+    def test_idIsReused(self):
+        """Others can use the ID of a check that was removed."""
+        self.run_program(FAILING | {"CheckID": "ping"})
+        self.run_program()
+        others = self.add_checks_of_others()
+        self.run_program()
+        self.assertEqual(self.checks(), {PROGRAM, *others})
+
+    def test_refusedSuccessor(self):
+        """A release that the agent refuses removes nothing."""
+        self.run_program(FAILING)
+        self.assertRaises(Refused, self.run_program, meta={"invalid key": ""})
+        self.assertEqual(self.checks(), {PROGRAM, f"{PROGRAM}:2"})
+
+    def test_interrupted(self):
+        """If a release does not get as far as removing the check, the next one removes it."""
+
+        async def fail(connection, id):
+            raise Refused(400, "the program ends here")
+
+        self.run_program(FAILING | {"CheckID": "own"})
+        patch = self.patch(former_checks, "_remove", fail)
+        self.assertRaises(Refused, self.run_program)
+        patch.restore()
+        self.assertEqual(self.checks(), {PROGRAM, "own"})
+        self.run_program()
+        self.assertEqual(self.checks(), {PROGRAM})
+
+    def test_unusualID(self):
+        """An ID that no filter can name works too, and another instance keeps its check."""
+        self.run_program(FAILING)
+        self.run_program(FAILING, id='a "b"')
+        self.run_program(id='a "b"')
+        self.assertEqual(self.checks(), {PROGRAM, f"{PROGRAM}:2", 'service:a "b"'})

@@ -1,0 +1,157 @@
+"""A program leaves a lock or a registration while its agent is down."""
+
+from __future__ import annotations
+
+import logging
+
+from tests import slow
+from tests.client.simulated import ClientTestCase, Program
+from txconsul.backoff import Backoff
+from txconsul.client import retries
+from txconsul.client.registration import Registration
+
+
+class OutageTestCase(ClientTestCase):
+    """Ends blocks during an outage."""
+
+    def setUp(self):
+        super().setUp()
+        self.server = self.cluster["server1"]
+
+    def begin_outage(self):
+        """Kill the agent."""
+        self.server.kill()
+
+    def leave_in_outage(self, *blocks):
+        """Enter blocks, begin the outage, and leave them."""
+        for block in blocks:
+            self.result(block.__aenter__())
+        self.cluster.advance(1)
+        self.begin_outage()
+        with self.assertLogs("txconsul.client", logging.WARNING):
+            for block in blocks:
+                self.result(block.__aexit__(None, None, None), 6)
+
+    def timers(self):
+        """Return the program's delayed calls."""
+        self.cluster.advance(0.1)
+        return self.program.network.clock.getDelayedCalls()
+
+
+class ReleaseTests(OutageTestCase):
+    """Locks and semaphores."""
+
+    def assertFree(self, *locks):
+        for lock in locks:
+            self.result(lock.__aenter__())
+            self.assertTrue(lock.is_held)
+            self.result(lock.__aexit__(None, None, None))
+
+    def test_free(self):
+        """They are free soon after the outage, without a lock delay."""
+        self.leave_in_outage(self.client.lock("jobs", ttl=60), self.client.semaphore("imports", 1, ttl=3600))
+        self.cluster.start()
+        self.cluster.advance(6)
+        self.assertFree(self.client.lock("jobs", wait=0), self.client.semaphore("imports", 1, wait=0))
+
+    def test_longOutage(self):
+        """The attempts outlast the TTL, since the next leader starts it again."""
+        self.leave_in_outage(self.client.lock("jobs", ttl=10))
+        self.cluster.advance(100)
+        self.cluster.start()
+        self.cluster.advance(6)
+        self.assertFree(self.client.lock("jobs", wait=0))
+
+    def test_lastAttempt(self):
+        """A program that ends just after the outage releases its lock when it closes the client."""
+        self.patch(retries, "_PAUSES", Backoff(100, 100))
+        self.leave_in_outage(self.client.lock("jobs", ttl=60))
+        self.cluster.start()
+        self.assertEqual(len(self.server.ask("GET", "/v1/session/list").json()), 1)
+        self.result(self.client.close())
+        self.assertEqual(self.server.ask("GET", "/v1/session/list").json(), [])
+
+    def test_close(self):
+        """A silent agent delays the closing of the client by one second, and no timer stays."""
+        self.leave_in_outage(self.client.lock("jobs"), self.client.services.registered("web", 80))
+        self.cluster.part(["program"], ["server1"])
+        self.result(self.client.close(), 1.1)
+        self.assertEqual(self.timers(), [])
+
+    def test_givesUp(self):
+        """The attempts end by themselves if the agent never returns."""
+        self.leave_in_outage(self.client.lock("jobs", ttl=10))
+        self.cluster.advance(20 + retries.OUTAGE_SECONDS + 6)
+        self.assertEqual(self.timers(), [])
+
+
+class CutLinkTestCase(OutageTestCase):
+    """The agent keeps running, since one in memory forgets its instances at a restart."""
+
+    def begin_outage(self):
+        """Cut the program off. It has no connection, which could still deliver a request afterwards."""
+        self.result(self.client.close())
+        self.cluster.part(["program"], ["server1"])
+
+
+class DeregistrationTests(CutLinkTestCase):
+    """The instance C{web}."""
+
+    def setUp(self):
+        super().setUp()
+        self.leave_in_outage(self.client.services.registered("web", 80, id="web", tags=["v1"], meta={"a": "b"}))
+
+    def instances_after(self, succeed):
+        """End the outage, and call a function with another client before the next attempt. Return the instances."""
+        self.program.pause(30)
+        self.cluster.mend()
+        self.assertIn("web", self.server.ask("GET", "/v1/agent/services").json())
+        succeed(Program(self.cluster, "successor").client)
+        self.cluster.advance(40)
+        return list(self.server.ask("GET", "/v1/agent/services").json())
+
+    def test_repeated(self):
+        """The instance is deregistered after the outage."""
+        self.assertEqual(self.instances_after(lambda client: None), [])
+
+    def test_otherDefinition(self):
+        """An instance with the same ID and another port stays."""
+
+        def succeed(client):
+            self.result(client.services.register("web", 81, id="web", tags=["v1"], meta={"a": "b"}))
+
+        self.assertEqual(self.instances_after(succeed), ["web"])
+
+    def test_otherCheck(self):
+        """An equal instance stays if its check is not that of a program."""
+
+        def succeed(client):
+            self.result(client.services.register("web", 80, tags=["v1"], meta={"a": "b"}, check={"TTL": "1h"}))
+
+        self.assertEqual(self.instances_after(succeed), ["web"])
+
+    def test_openedAgain(self):
+        """An equal instance stays if the program has registered it again."""
+        self.cluster.mend()
+        again = self.client.services.registered("web", 80, id="web", tags=["v1"], meta={"a": "b"}, ttl=900)
+        self.result(again.open())
+        self.cluster.advance(40)
+        self.assertEqual(list(self.server.ask("GET", "/v1/agent/services").json()), ["web"])
+
+
+@slow
+class WorkerTests(CutLinkTestCase):
+    """The program has a lock file, as on a real host."""
+
+    def test_successorInOtherProcess(self):
+        """An equal instance stays if another process holds the workers' lock."""
+        self.patch(Registration, "_is_simulated", lambda self: False)
+        registration = self.client.services.registered("web", 80, id=f"web-{id(self)}")
+        self.leave_in_outage(registration)
+        successor = registration._new_lock()
+        self.assertTrue(successor.join())
+        self.addCleanup(successor.close)
+        self.addCleanup(successor.leave)
+        self.cluster.mend()
+        self.cluster.advance(10)
+        self.assertEqual(list(self.server.ask("GET", "/v1/agent/services").json()), [registration.id])
