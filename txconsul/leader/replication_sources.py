@@ -36,7 +36,7 @@ from txconsul.leader.cluster_identity import (
     were_federated,
 )
 from txconsul.leader.kv.replication import KeyReplicator
-from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource
+from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource, Replicator
 from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
@@ -177,8 +177,8 @@ class VerifiedSource(ReplicationSource):
         except UnknownIdentity:
             return True
 
-    def _key_replications(self) -> list[KeyReplicator]:
-        return [replication for replication in self.replications if isinstance(replication, KeyReplicator)]
+    def _key_replications(self) -> list[Replication]:
+        return [replication for replication in self.replications if not isinstance(replication, Replicator)]
 
     def _stored(self, key: str) -> ClusterIdentity:
         return stored_identity(self._server.store, key)
@@ -280,8 +280,8 @@ class VerifiedSource(ReplicationSource):
     async def _describe_undone_writes(self) -> str:
         """Count the writes of keys since a promotion that the former primary would undo; empty for none."""
         index, counts = self._promotion_index(), []
-        for replication in self._key_replications() if index else ():
-            if count := await replication.count_undone_writes(index):
+        for replication in self.replications if index else ():
+            if isinstance(replication, KeyReplicator) and (count := await replication.count_undone_writes(index)):
                 counts.append(f"{count} of its {replication.subject}")
         # If another check has accepted the source meanwhile, the new keys are copies.
         return ", ".join(counts) if self._promotion_index() else ""
