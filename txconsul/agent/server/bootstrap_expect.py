@@ -202,7 +202,8 @@ class BootstrapExpect(Service):
         self._warnings.warn(
             server.id,
             "No cluster is bootstrapped while {server} may have the data of one: it is starting, or does not respond."
-            " If it is lost for good, run 'txconsul force-leave {server}'",
+            " If it is lost for good, wait until gossip shows it as failed, and restart this server."
+            " Without ACLs, 'txconsul force-leave {server}' does it too",
             server=server.name,
         )
         self._logged_problem = ""

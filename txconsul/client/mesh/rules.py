@@ -46,6 +46,9 @@ class IntentionRules:
             if not intention.get("SourcePeer"):  # the certificates of peers are refused before
                 self._by_source.setdefault(intention["SourceName"], []).append((place, intention))
         self._has_permissions = any(intention.get("Permissions") for intention in intentions)
+        own = (intention for intention in intentions if intention.get("DestinationName") == service)
+        #: Intentions without IDs were written as a config entry, which C{intention create} refuses to change.
+        self._has_config_entry = not all(intention.get("ID") for intention in own)
         self._denials: dict[ServiceID, str] = {}
         self._matchers: dict[ServiceID, tuple[Matcher, Matcher] | None] = {}
 
@@ -122,15 +125,22 @@ class IntentionRules:
 
     def explain(self, caller: ServiceID) -> str:
         """Return which intention denies a caller's connections or is missing, and what to do about it."""
-        names = shlex.join([caller.service, self.service])
         first = next(iter(self.about(caller)), None)
         if first is None:
-            return f"no intention allows it. To allow it, run: txconsul intention create {names}"
+            return f"no intention allows it. {self._how_to_allow(caller, '')}"
         pair = f"{first.source_name} => {first.destination_name}"
         if first.permissions:
             return f"the L7 intention {pair} has permissions, which need a check of each request"
         flag = "-replace " if pair == f"{caller.service} => {self.service}" else ""
-        return f"the intention {pair} denies it. To allow it, run: txconsul intention create {flag}{names}"
+        return f"the intention {pair} denies it. {self._how_to_allow(caller, flag)}"
+
+    def _how_to_allow(self, caller: ServiceID, flag: str) -> str:
+        if self._has_config_entry:
+            return (
+                f"To allow it, set the action allow for the source {caller.service} in the service-intentions entry"
+                f" {self.service}, with txconsul config read and txconsul config write"
+            )
+        return f"To allow it, run: txconsul intention create {flag}{shlex.join([caller.service, self.service])}"
 
 
 def _as_applications_see(request: JudgedRequest) -> Iterator[JudgedRequest]:
