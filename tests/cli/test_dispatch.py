@@ -28,7 +28,7 @@ class Probe:
     help = "Usage: txconsul probe"
     flags = ()
 
-    def __call__(self, arguments: list[str], *_: object) -> int:
+    def __call__(self, name: str, arguments: list[str], *_: object) -> int:
         return len(arguments)
 
 
@@ -116,7 +116,7 @@ class HelpTests(SynchronousTestCase):
         """A flag that stands where only arguments do is named when the command fails."""
         outcome = invoke("kv", "get", "a", "-detailed", "--stale=true", "-x")
         self.assertEqual(outcome.status, 1)
-        self.assertIn("Flags have to stand before the arguments: -detailed --stale=true\n", outcome.err)
+        self.assertIn("Flags have to stand before the arguments and other words: -detailed --stale.", outcome.err)
 
     def test_groupAlone(self) -> None:
         """A group without one of its subcommands shows its help as an error."""

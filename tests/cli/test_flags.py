@@ -69,6 +69,35 @@ FILES = {
 #: A command ends at these requests, because they take time or are for Envoy.
 LAST_REQUESTS = ("/v1/agent/monitor", "/v1/event/fire/_rexec", "/config_dump")
 REQUESTS_MAX = 12
+#: These requests have the same response for each datacenter.
+ANSWERED_BY_AGENT = ("/v1/agent/", "/v1/event/list", "/v1/status/leader", "/config_dump")
+#: Command lines, and the flag that has no effect in each.
+USELESS = {
+    "acl binding-rule update -id=$rule -bind-vars=name=n": "bind-vars",
+    "acl policy delete -id=$policy -name=other": "name",
+    "acl role read -id=$role -name=other": "name",
+    "acl token create -policy-name=p -var=name:web": "var",
+    "acl token delete -accessor-id=$token -id=other": "id",
+    "acl token read -self -accessor-id=$token": "accessor-id",
+    "acl token update -accessor-id=$token -var=name:web": "var",
+    "config write -modify-index=3 ../entry.json": "modify-index",
+    "connect envoy -bootstrap -gateway=mesh -wan-address=127.0.0.2:1": "wan-address",
+    "connect envoy -bootstrap -proxy-id=web-sidecar-proxy -sidecar-for=db": "sidecar-for",
+    "kv get -keys -base64 a": "base64",
+    "kv get -keys -detailed a": "detailed",
+    "kv get -separator=b c": "separator",
+    "kv put -acquire -release -session=s a": "release",
+    "kv put -cas -acquire -session=s a": "acquire",
+    "kv put -session=s a": "session",
+    "kv put -stale a": "stale",
+    "login -bearer-token-file=../token -method=ci -token-sink-file=t -oidc-callback-listen-addr=a:1": (
+        "oidc-callback-listen-addr"
+    ),
+    "snapshot inspect -kvfilter=a ../snapshot": "kvfilter",
+    "snapshot save -append-filename=date snapshot": "append-filename",
+    "tls ca create -additional-name-constraint=a": "additional-name-constraint",
+    "troubleshoot upstreams -token=t": "token",
+}
 #: The names and values of the state, as JSON strings without their closing quote.
 NAMES = re.compile(rb'"(old|shop|ci|web|edge|db|east|server1|dc1|a/b|[actx])(?=")')
 #: The commands whose output is for programs, also without C{-format=json}.
@@ -84,9 +113,14 @@ def examples():
     """Yield the name of the command and the arguments for each example."""
     for line in Path(__file__).with_name("flag_examples.txt").read_text().splitlines():
         if not line.startswith("#"):
-            words = shlex.split(line)
-            name = max((name for name in FLAGS if tuple(words[: len(name)]) == name), key=len)
-            yield name, words[len(name) :]
+            yield split(line)
+
+
+def split(line):
+    """Return the name of the command and the arguments."""
+    words = shlex.split(line)
+    name = max((name for name in FLAGS if tuple(words[: len(name)]) == name), key=len)
+    return name, words[len(name) :]
 
 
 def name_of(word):
@@ -220,7 +254,7 @@ class FlagTests(SynchronousTestCase):
             found = self.responses[target]
             return APIResponse(found.status, found.headers, BytesIO(found.body))
         if request.target.startswith(("/v1/operator/agent/", "/v1/operator/authority/")):
-            return answer(json.dumps(AUTHORITY))
+            return answer(json.dumps(AUTHORITY | ({"Datacenter": "other"} if "dc=other" in request.target else {})))
         if request.target.startswith("/v1/operator/feature/"):
             gate = json.loads(self.ask("GET", "/v1/operator/feature/consul-ai?stale", b"").body)
             return answer(json.dumps({"Applied": True, "Feature": gate}))
@@ -261,6 +295,39 @@ class FlagTests(SynchronousTestCase):
                     changes[word] = [word, *arguments]
             wrong += [f"{' '.join(name)} {word}" for word in changes if self.outcome(name, changes[word]) == whole]
         self.assertFalse(wrong, "\n" + "\n".join(wrong))
+
+    def test_datacenter(self):
+        """With C{-datacenter}, all requests for servers name it. A command for the agent's own data warns."""
+        wrong = []
+        for name, arguments in examples():
+            if any(flag.name == "datacenter" for flag in FLAGS[name]) and "-type=oidc" not in arguments:
+                _, _, error, effects, _ = self.outcome(name, ["-datacenter=other", *arguments])
+                targets = [effect[2] for effect in effects if isinstance(effect, tuple) and len(effect) == 4]
+                for_servers = [target for target in targets if not target.startswith(ANSWERED_BY_AGENT)]
+                is_obeyed = bool(for_servers) and all("dc=other" in target for target in for_servers)
+                if is_obeyed == (b"Warning: -datacenter is ignored" in error):
+                    wrong.append(f"{' '.join((*name, *arguments))}: {targets} {error}")
+        self.assertFalse(wrong, "\n" + "\n".join(wrong))
+
+    def test_harmlessWord(self):
+        """A command that tolerates a surplus word does the same with it, and warns."""
+        wrong = []
+        for name, arguments in dict(examples()).items():
+            if command_function(COMMANDS[name]).arguments.tolerates(["extra"]):
+                status, out, error, *effects = self.outcome(name, [*arguments, "extra"])
+                plain_status, plain_out, _, *plain_effects = self.outcome(name, arguments)
+                is_same = (status, out, effects) == (plain_status, plain_out, plain_effects)
+                if not is_same or b"Warning: extra words are ignored" not in error:
+                    wrong.append(" ".join(name))
+        self.assertEqual(wrong, [])
+
+    def test_uselessCombinations(self):
+        """A flag that the other flags make useless gets a warning. No example has such a flag."""
+        for line, flag in USELESS.items():
+            name, arguments = split(line)
+            self.assertIn(f"Warning: -{flag} ".encode(), self.outcome(name, arguments)[2], line)
+        warned = [(name, words) for name, words in examples() if b" is ignored" in self.outcome(name, words)[2]]
+        self.assertEqual(warned, [])
 
     def test_controlCharacters(self):
         """No command prints the escape codes of names and values, except as raw output. Each command has examples."""

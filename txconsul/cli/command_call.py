@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from io import BytesIO
 from typing import TYPE_CHECKING, BinaryIO
 
+from txconsul.cli.arguments import TOLERANT, Arguments, CommandLine, SurplusWords
 from txconsul.cli.control_characters import escaped_text
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.errors import TxconsulError
@@ -53,6 +54,7 @@ class Call:
 
     @ivar command: the command.
     @ivar arguments: all arguments, with flags.
+    @ivar line: the same, for messages about them.
     @ivar flags: by name; see L{Parsed}.
     @ivar rest: the arguments behind the flags.
     @ivar connect: makes a client for any address. L{client} makes one for the agent.
@@ -62,6 +64,7 @@ class Call:
         self,
         command: CommandFunction,
         arguments: list[str],
+        line: CommandLine,
         flags: Parsed,
         environment: Mapping[str, str],
         stdin: BinaryIO,
@@ -71,6 +74,7 @@ class Call:
     ) -> None:
         self.command = command
         self.arguments = arguments
+        self.line = line
         self.flags = flags
         self.rest = flags.rest
         self.environment = environment
@@ -141,10 +145,15 @@ class Call:
             raise Failed(unknown or f"Unknown format: {format_name}")
         return format_name == "json"
 
-    def limit_arguments(self, count: int) -> None:
-        """@raise Failed: the command has more arguments, without flags, than it takes."""
-        if len(self.rest) > count:
-            raise Failed(f"Too many arguments (expected {count}, got {len(self.rest)})")
+    def warn_ignored(self, reason: str, *flags: str) -> None:
+        """
+        Warn of each of these flags that was given, and is not empty or false.
+
+        @param reason: the end of the sentence "-flag is ignored".
+        """
+        for name in flags:
+            if name in self.flags.given and self.flags[name]:
+                self.print_error(f"Warning: -{name} is ignored {reason}.")
 
     def client(self, error_prefix: str = "Error connecting to Consul agent: ") -> APIClient:
         """
@@ -199,13 +208,22 @@ class CommandFunction:
     A command: a function of a L{Call} with its flags.
 
     @ivar flags: the flags that it takes.
+    @ivar arguments: the words that it takes behind them.
     """
 
     def __init__(
-        self, function: Callable[[Call], int | None], flags: tuple[Flag, ...], repeats_errors: bool, error_prefix: str
+        self,
+        function: Callable[[Call], int | None],
+        flags: tuple[Flag, ...],
+        arguments: Arguments,
+        check_surplus: Callable[[Call], None],
+        repeats_errors: bool,
+        error_prefix: str,
     ) -> None:
         self.flags = flags
+        self.arguments = arguments
         self._function = function
+        self._check_surplus = check_surplus
         self._repeats_errors = repeats_errors
         self._error_prefix = error_prefix
 
@@ -218,6 +236,7 @@ class CommandFunction:
 
     def __call__(
         self,
+        name: str,
         arguments: list[str],
         environment: Mapping[str, str],
         stdin: BinaryIO,
@@ -228,7 +247,8 @@ class CommandFunction:
         """
         Run the command.
 
-        @param arguments: behind the command's name.
+        @param name: the command's name, for messages.
+        @param arguments: behind that name.
         @return: the exit status, or L{txconsul.cli.command_table.SHOW_HELP}.
         """
         try:
@@ -240,34 +260,47 @@ class CommandFunction:
             if self._repeats_errors:
                 write_line(stderr, f"{self._error_prefix}{error}")
             return 1
-        call = Call(self, arguments, parsed, environment, stdin, stdout, stderr, connect)
+        line = CommandLine(name, self.flags, self.arguments, arguments, parsed.rest)
+        call = Call(self, arguments, line, parsed, environment, stdin, stdout, stderr, connect)
+        try:
+            if warning := line.check():
+                self._check_surplus(call)
+                call.print_error(warning)
+        except (SurplusWords, Failed) as error:
+            if str(error):
+                call.print_error(str(error))
+            return self.arguments.status
+        for flag in self.flags:
+            if flag.ignored and flag.key in parsed.given and parsed[flag.key]:
+                call.print_error(f"Warning: -{flag.name} is ignored: {flag.ignored}.")
         try:
             return self._function(call) or 0
         except Failed as error:
             call.print_error(str(error))
-            if late_flags := [word for word in call.rest if _is_flag(word, self.flags)]:
-                call.print_error(f"Flags have to stand before the arguments: {' '.join(late_flags)}")
+            if advice := line.late_flags():
+                call.print_error(advice)
             return 1
 
 
 def command(
-    *flags: Flag, repeats_errors: bool = False, error_prefix: str = ""
+    *flags: Flag,
+    arguments: int | Arguments = TOLERANT,
+    check_surplus: Callable[[Call], None] = lambda call: None,
+    repeats_errors: bool = False,
+    error_prefix: str = "",
 ) -> Callable[[Callable[[Call], int | None]], CommandFunction]:
     """
     Make a command of a function that takes a L{Call} and returns an exit status, or None for 0. The function's
     docstring is the command's help.
 
     @param flags: those that the command takes. Another one ends it with status 1 and the list of flags.
+    @param arguments: the words that it takes behind the flags, or their highest number. More are then refused.
+    @param check_surplus: runs before a warning about such words, and may raise L{Failed} to refuse them.
     @param repeats_errors: write the flags' error again behind that list, as a few of Consul's commands do.
     @param error_prefix: what that second message starts with.
     """
-    return lambda function: CommandFunction(function, flags, repeats_errors, error_prefix)
-
-
-def _is_flag(word: str, flags: tuple[Flag, ...]) -> bool:
-    """Whether this argument would be a flag if it stood before the others."""
-    name = word.removeprefix("-").removeprefix("-").partition("=")[0]
-    return word.startswith("-") and any(flag.name == name for flag in flags)
+    declared = Arguments(arguments) if isinstance(arguments, int) else arguments
+    return lambda function: CommandFunction(function, flags, declared, check_surplus, repeats_errors, error_prefix)
 
 
 def standard_streams() -> tuple[BinaryIO, BinaryIO, BinaryIO]:

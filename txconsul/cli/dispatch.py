@@ -85,7 +85,7 @@ def dispatch(
     at = next((place for place in range(end) if words[place] and words[place][0] != "-"), end)
     before = words[:at]
     if any(word in _VERSION for word in before):
-        return command_function(table[("version",)])([], environment, stdin, stdout, stderr, connect)
+        return command_function(table[("version",)])("version", [], environment, stdin, stdout, stderr, connect)
     completion_flags = {word.lstrip("-") for word in before} & _COMPLETION
     if completion_flags:
         from txconsul.cli.completion_install import configure
@@ -129,7 +129,7 @@ def dispatch(
 
         is_listing = name[-1] in _LISTING and name != ("services", "export")
         status = command_function(row)(
-            arguments, environment, stdin, stdout, stderr, connect_and_keep if is_listing else connect
+            " ".join(name), arguments, environment, stdin, stdout, stderr, connect_and_keep if is_listing else connect
         )
         if any(client.has_hidden_results for client in clients):
             write_line(stderr, "Warning: some results are hidden, since the token may not read them.")

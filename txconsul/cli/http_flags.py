@@ -42,6 +42,12 @@ CLIENT_FLAGS = (
     ),
 )
 
+
+def without_effect(flag: Flag, reason: str) -> Flag:
+    """Return a flag that is accepted because Consul has it, but gets a warning."""
+    return flag._replace(usage=f"Without effect: {reason}.", ignored=reason)
+
+
 DATACENTER_FLAG = Flag("datacenter", OPTIONAL_STRING, "Datacenter to ask, instead of the agent's own.")
 SERVER_FLAGS = (
     DATACENTER_FLAG,
@@ -55,7 +61,15 @@ SERVER_FLAGS = (
 #: For commands that write. One that changes what it has read must not write old data back.
 SERVER_WRITE_FLAGS = (
     DATACENTER_FLAG,
-    Flag("stale", OPTIONAL_BOOL, "Without effect: this command writes, which needs the leader.", into="unused"),
+    without_effect(Flag("stale", OPTIONAL_BOOL, "", into="unused"), "this command writes, which needs the leader"),
+)
+#: For commands whose subject belongs to the agent.
+AGENT_ONLY_FLAGS = tuple(
+    without_effect(
+        flag._replace(into=f"unused {flag.name}"),
+        "this command acts only on the agent at -http-addr, in its own datacenter",
+    )
+    for flag in SERVER_FLAGS
 )
 
 PARTITION_FLAG = Flag(

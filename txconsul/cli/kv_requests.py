@@ -10,10 +10,14 @@ import json
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
+from urllib.parse import parse_qsl, urlsplit
 
-from txconsul.cli.api_client import APIClient, ApiError, APIResponse
+from txconsul.cli.api_client import APIClient, ApiError, APIResponse, StatusError
 from txconsul.codec.apipath import key_path
 from txconsul.language.duration import format_duration
+
+#: The most keys that an agent puts into one page.
+_PAGE_KEYS = 1000
 
 
 class KeyAndValue(NamedTuple):
@@ -50,6 +54,31 @@ def keys(client: APIClient, prefix: str, separator: str) -> Iterator[str]:
     """The names of keys with a prefix, cut after the first separator behind the prefix, as they arrive."""
     params = {"keys": "", **({"separator": separator} if separator else {})}
     return map(str, _response_items(_read(client, prefix, params)))
+
+
+def first_expiring_key(client: APIClient, prefix: str) -> str | None:
+    """
+    Return the first key with a prefix that expires. Agents without pages of keys, such as Consul's, know of none.
+
+    @raise ApiError: a request fails.
+    """
+    params = {"prefix": prefix, "limit": str(_PAGE_KEYS)}
+    while True:
+        try:
+            response = client.call("GET", "/v1/txconsul/kv", params)
+        except StatusError as error:
+            if error.status == 404:
+                return None
+            raise
+        page: dict[str, Any] = response.fields()
+        for entry in page.get("Keys") or ():
+            if entry.get("ExpiresAt"):
+                return str(entry["Key"])
+        # Unlike the field After, the link also has keys that are not UTF-8.
+        query = urlsplit(response.headers.get("link", "").partition(">")[0].lstrip("<")).query
+        if not (after := dict(parse_qsl(query, errors="surrogateescape")).get("after")):
+            return None
+        params["after"] = after
 
 
 def put(client: APIClient, key: str, value: bytes, params: Mapping[str, str], flags: int = 0, ttl: int = 0) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import combinations
 
+from txconsul.cli.arguments import MANY, Arguments
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.env import shell_quoted
@@ -82,6 +83,7 @@ def _status(demo: DemoCluster) -> str:
     Flag("datacenters", INT, "Number of datacenters.", default=2),
     Flag("servers", INT, "Number of servers in each datacenter.", default=3),
     Flag("clients", INT, "Number of client agents in each datacenter.", default=1),
+    arguments=Arguments(0, too_many="", status=SHOW_HELP),
 )
 def run(call: Call) -> int:
     """
@@ -94,8 +96,6 @@ def run(call: Call) -> int:
       Use the subcommands in another terminal. If several demos run, TXCONSUL_DEMO
       names the directory of one.
     """
-    if call.rest:
-        return SHOW_HELP
     sizes = call.flags["datacenters"], call.flags["servers"], call.flags["clients"]
     with suppress(Interrupted), _new_demo(call, *sizes) as demo:
         url, token = demo.service_agent().url, demo.management_token
@@ -106,7 +106,7 @@ def run(call: Call) -> int:
     return 0
 
 
-@command()
+@command(arguments=0)
 def tour(call: Call) -> None:
     """
     Usage: txconsul demo tour
@@ -115,24 +115,22 @@ def tour(call: Call) -> None:
       and an outage of all servers. It prints each command with its output, and
       checks that. The exit status is 1 if a step fails.
     """
-    call.limit_arguments(0)
     with _new_demo(call) as demo:
         Tour(demo, call.print).run()
 
 
-@command()
+@command(arguments=0)
 def status(call: Call) -> None:
     """
     Usage: txconsul demo status
 
       Lists the demo's agents, services and proxies, and the links that are cut.
     """
-    call.limit_arguments(0)
     with _running_demo(call) as demo:
         call.print(_status(demo))
 
 
-@command()
+@command(arguments=1)
 def env(call: Call) -> None:
     """
     Usage: txconsul demo env [AGENT]
@@ -143,7 +141,6 @@ def env(call: Call) -> None:
 
           $ eval "$(txconsul demo env dc2-client1)"
     """
-    call.limit_arguments(1)
     with _running_demo(call) as demo:
         name = _programs(call.rest, demo)[0] if call.rest else demo.service_agent().name
         if name not in demo.agents:
@@ -152,7 +149,7 @@ def env(call: Call) -> None:
         call.print_lines((f"export {key}={shell_quoted(value)}" for key, value in variables.items()), raw=True)
 
 
-@command(Flag("lines", INT, "Number of lines from the end of each log; 0 for all.", default=20))
+@command(Flag("lines", INT, "Number of lines from the end of each log; 0 for all.", default=20), arguments=MANY)
 def logs(call: Call) -> None:
     """
     Usage: txconsul demo logs [options] [NAME...]
@@ -167,7 +164,7 @@ def logs(call: Call) -> None:
             call.print_lines(f"{name}: {line}" for line in demo.supervisor.log(name)[-count:])
 
 
-@command()
+@command(arguments=MANY)
 def kill(call: Call) -> None:
     """
     Usage: txconsul demo kill NAME...
@@ -182,7 +179,7 @@ def kill(call: Call) -> None:
         call.print_lines(f"Killed {name}" if pids[name] else f"{name} was not running" for name in names)
 
 
-@command()
+@command(arguments=MANY)
 def start(call: Call) -> None:
     """
     Usage: txconsul demo start NAME...
@@ -201,7 +198,7 @@ def start(call: Call) -> None:
             call.print(f"{name} was running" if pids[name] else f"Started {name}")
 
 
-@command()
+@command(arguments=2)
 def cut(call: Call) -> None:
     """
     Usage: txconsul demo cut DATACENTER DATACENTER
@@ -216,14 +213,13 @@ def cut(call: Call) -> None:
         call.print(f"Cut the link between {' and '.join(call.rest)}")
 
 
-@command()
+@command(arguments=0)
 def heal(call: Call) -> None:
     """
     Usage: txconsul demo heal
 
       Repairs all links that "txconsul demo cut" has cut.
     """
-    call.limit_arguments(0)
     with _running_demo(call) as demo:
         demo.heal()
         call.print("Repaired all links")

@@ -177,7 +177,8 @@ class StrangerTests(SynchronousTestCase):
             (["kv", "export"], "/v1/kv/?recurse="),
             (["info"], "/v1/agent/self"),
         ):
-            outcome = invoke(*words, agent=FakeAgent({f"GET {target}": answer(body)}))
+            answers = {f"GET {target}": answer(body), "GET /v1/txconsul/kv?limit=1000&prefix=": answer("{}")}
+            outcome = invoke(*words, agent=FakeAgent(answers))
             self.assertEqual(bool(outcome.status), bool(outcome.err), (body, outcome))
 
     @given(

@@ -59,12 +59,12 @@ class LeaveTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.out, outcome.err), (0, b"Graceful leave complete\n", ""))
 
     def test_errors(self) -> None:
-        """An error of the agent is shown. With arguments, the help goes to standard output."""
+        """An error of the agent is shown. With arguments, the help is shown."""
         outcome = invoke("leave", agent=FakeAgent({"PUT /v1/agent/leave": answer("no", 403)}))
         self.assertEqual((outcome.status, outcome.err), (1, "Error leaving: Unexpected response code: 403 (no)\n"))
         outcome = invoke("leave", "a", "b")
-        self.assertEqual((outcome.status, outcome.err), (1, "Error found unexpected args: [a b]\n"))
-        self.assertTrue(outcome.out.startswith(b"Usage: txconsul leave "))
+        self.assertEqual(outcome.status, 1)
+        self.assertTrue(outcome.err.startswith("Error found unexpected args: [a b]\nUsage: txconsul leave "))
 
 
 class ForceLeaveTests(SynchronousTestCase):

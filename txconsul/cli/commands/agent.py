@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from functools import partial
 
+from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, command
 from txconsul.configuration.flags import AGENT_FLAGS, agent_flags
 from txconsul.errors import TxconsulError
 
 
-@command(*AGENT_FLAGS)
+@command(*AGENT_FLAGS, arguments=Arguments(0, too_many="==> Unexpected extra arguments: [{words}]"))
 def run(call: Call) -> int:
     """
     Usage: txconsul agent [options]

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from txconsul.cli.api_client import APIClient, ApiError, APIResponse
+from txconsul.cli.arguments import TOLERANT, Arguments
 from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
@@ -83,12 +87,36 @@ _NODE = "_node_maintenance"
 _SERVICE = "_service_maintenance:"
 
 
+def _refuse_service_name(call: Call) -> None:
+    """
+    Refuse a service's name directly behind C{-enable} or C{-disable}, since the whole node would be switched instead.
+    If the services cannot be read, the warning about the word must do.
+
+    @raise Failed: it is the name or the ID of a service, other than that of C{-service}.
+    """
+    word, flag = call.rest[0], call.line.flag_before
+    if flag is None or flag.name not in ("enable", "disable"):
+        return
+    try:
+        services: dict[str, Any] = call.client().call("GET", "/v1/agent/services").fields()
+    except ApiError:
+        return
+    named = [id for id, service in services.items() if word.lower() in (id.lower(), service["Service"].lower())]
+    if named and call.flags["service"] not in named:
+        ids = [word] if word in named else sorted(named)
+        others = f"\nThe other instances are: {', '.join(ids[1:])}" if ids[1:] else ""
+        problem = f"{go_quoted(word)} is a service, which needs the flag -service with its ID."
+        raise Failed(call.line.advice(problem, f"-service={ids[0]}") + others)
+
+
 @command(
     Flag("enable", BOOL, "Switch maintenance mode on."),
     Flag("disable", BOOL, "Switch maintenance mode off."),
     Flag("reason", STRING, "Text for the check that marks the maintenance. Only with -enable."),
     Flag("service", STRING, "ID of a service, instead of the whole node."),
     *CLIENT_FLAGS,
+    arguments=TOLERANT._replace(loose_flag="service"),
+    check_surplus=_refuse_service_name,
 )
 def maint(call: Call) -> None:
     """
@@ -150,8 +178,8 @@ def reload(call: Call) -> None:
         call.print_error(f"Warning: these changed settings need a restart of the agent: {keys}")
 
 
-@command(*CLIENT_FLAGS)
-def leave(call: Call) -> int | None:
+@command(*CLIENT_FLAGS, arguments=Arguments(0, too_many="Error found unexpected args: [{words}]", status=SHOW_HELP))
+def leave(call: Call) -> None:
     """
     Usage: txconsul leave [options]
 
@@ -160,14 +188,7 @@ def leave(call: Call) -> int | None:
       a server is removed from the Raft configuration. If no leader confirms that,
       the server still stops, and the exit status is 1.
     """
-    if call.rest:
-        from txconsul.cli.help import command_help
-
-        call.print_error(f"Error found unexpected args: [{' '.join(call.rest)}]")
-        call.print(command_help(call.command.help, call.command.flags, ()))
-        return 1
     response = call.client().call("PUT", "/v1/agent/leave", error_prefix="Error leaving")
     if problem := response.headers.get("x-consul-leave-incomplete"):
         raise Failed(f"Error leaving: {problem}")
     call.print("Graceful leave complete")
-    return None

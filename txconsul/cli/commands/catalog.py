@@ -20,14 +20,13 @@ def _node_meta(call: Call) -> Params:
     return {"node-meta": [f"{key}:{value}" for key, value in pairs.items()]} if pairs else {}
 
 
-@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+@command(*CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
 def datacenters(call: Call) -> None:
     """
     Usage: txconsul catalog datacenters [options]
 
       Lists the datacenters, the nearest first.
     """
-    call.limit_arguments(0)
     client = call.client()
     names = client.call("GET", "/v1/catalog/datacenters", error_prefix="Error listing datacenters").json()
     for name in names if isinstance(names, list) else ():
@@ -43,6 +42,7 @@ def datacenters(call: Call) -> None:
     *CLIENT_FLAGS,
     *SERVER_FLAGS,
     PARTITION_FLAG,
+    arguments=0,
 )
 def nodes(call: Call) -> None:
     """
@@ -62,7 +62,6 @@ def nodes(call: Call) -> None:
           $ txconsul catalog nodes -node-meta=rack=r2
           $ txconsul catalog nodes -near=_agent
     """
-    call.limit_arguments(0)
     client = call.client()
     params = dict(_node_meta(call))
     if call.flags["near"]:
@@ -113,6 +112,7 @@ def _format_pairs(value: object) -> str:
     Flag("node-meta", KEY_VALUES, "Only services of nodes with this metadata, `key=value`. May be repeated."),
     Flag("tags", BOOL, "Show the tags beside each service, separated by commas."),
     *HTTP_FLAGS,
+    arguments=0,
 )
 def services(call: Call) -> None:
     """
@@ -131,7 +131,6 @@ def services(call: Call) -> None:
           $ txconsul catalog services -node=n1
           $ txconsul catalog services -node-meta=rack=r2
     """
-    call.limit_arguments(0)
     client, params, node = call.client(), _node_meta(call), call.flags["node"]
     tags_by_service = _services_of_node(client, node, params) if node else _all_services(client, params)
     if not tags_by_service:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from txconsul.cli.api_client import APIClient, ApiError, APIResponse
+from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.operator.raft import peers_table
 from txconsul.cli.files import replace_file
@@ -72,6 +73,7 @@ class CapturePlan:
     *CLIENT_FLAGS,
     repeats_errors=True,
     error_prefix="==> Error parsing flags: ",
+    arguments=Arguments(0, too_many="==> debug: Too many arguments provided, expected 0"),
 )
 def run(call: Call) -> None:
     """
@@ -108,8 +110,6 @@ def record(call: Call, wait: Callable[[float], object]) -> None:
     @raise Failed: the recording is not possible.
     @raise Interrupted: a signal came before the recording started, or while the archive was written.
     """
-    if call.rest:
-        raise Failed("debug: Too many arguments provided, expected 0")
     client = call.client()
     with failing("Capture validation failed", Failed):
         recording, version = _prepare(call, client)

@@ -25,6 +25,7 @@ _LOOKS_PER_SECOND = 10
     Flag("data-dir", STRING, "The agent's data `directory`. Default: ./txconsul-data, else /var/lib/txconsul."),
     Flag("management", BOOL, "Add the path of the management token, which only the first server has."),
     Flag("shell", STRING, "Syntax of the output: sh or fish. That of sh works in fish too.", default="sh"),
+    arguments=0,
 )
 def run(call: Call) -> None:
     """
@@ -40,7 +41,6 @@ def run(call: Call) -> None:
 
           $ txconsul env -management | source
     """
-    call.limit_arguments(0)
     line = {"sh": "export {}={}", "fish": "set -gx {} {}"}.get(call.flags["shell"])
     if line is None:
         raise Failed(f"Unknown shell: {call.flags['shell']}. Use sh or fish.")

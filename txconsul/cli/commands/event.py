@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import to_bytes
@@ -33,7 +34,13 @@ def agent_filters(call: Call) -> dict[str, str]:
     return filters
 
 
-@command(Flag("name", STRING, "Name of the event. Required."), *FILTER_FLAGS, *CLIENT_FLAGS, DATACENTER_FLAG)
+@command(
+    Flag("name", STRING, "Name of the event. Required."),
+    *FILTER_FLAGS,
+    *CLIENT_FLAGS,
+    DATACENTER_FLAG,
+    arguments=Arguments(1, too_many="Too many command line arguments.\n", status=SHOW_HELP),
+)
 def run(call: Call) -> int | None:
     """
     Usage: txconsul event [options] -name=NAME [payload]
@@ -48,9 +55,6 @@ def run(call: Call) -> int | None:
         call.print_error("Event name must be specified\n")
         return SHOW_HELP
     filters = agent_filters(call)
-    if len(call.rest) > 1:
-        call.print_error("Too many command line arguments.\n")
-        return SHOW_HELP
     client = call.client()
     client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").read()
     payload = to_bytes(call.rest[0]) if call.rest else b""

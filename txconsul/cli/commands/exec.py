@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
+from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
@@ -58,6 +59,7 @@ T = TypeVar("T")
     Flag("verbose", BOOL, "Show each step."),
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
+    arguments=PROGRAM,
 )
 def run(call: Call) -> int | None:
     """

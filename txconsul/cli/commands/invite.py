@@ -46,6 +46,7 @@ _SECOND = 1_000_000_000
     _FORMAT,
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
+    arguments=0,
 )
 def create(call: Call) -> None:
     """
@@ -67,7 +68,6 @@ def create(call: Call) -> None:
 
       Add -take-over-after=10m if its new machines get the names of earlier ones.
     """
-    call.limit_arguments(0)
     as_json, body = call.wants_json(), _request_body(call)
     with _output(call) as write:
         created = _create(call, body)
@@ -150,7 +150,7 @@ def _expiry(invitation: Mapping[str, object]) -> str:
     return re.sub(r"\.\d+", "", str(invitation.get("ExpirationTime")))
 
 
-@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS)
+@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
 def list_(call: Call) -> None:
     """
     Usage: txconsul invite list [options]
@@ -158,7 +158,6 @@ def list_(call: Call) -> None:
       Lists the invitations of a datacenter, without their secrets. The token needs
       acl:read.
     """
-    call.limit_arguments(0)
     as_json = call.wants_json()
     invitations = call.client().call("GET", "/v1/invitations", error_prefix="Error listing invitations").objects()
     if as_json:
@@ -181,7 +180,7 @@ def _row(invitation: Mapping[str, object]) -> tuple[str, ...]:
     )
 
 
-@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS)
+@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS, arguments=1)
 def delete(call: Call) -> None:
     """
     Usage: txconsul invite delete [options] ID
@@ -190,7 +189,6 @@ def delete(call: Call) -> None:
       used it stay in the cluster. "txconsul invite list" shows the IDs. The token
       needs acl:write.
     """
-    call.limit_arguments(1)
     # A whole invitation must not get into a URL, which proxies and the audit log record.
     if not call.rest or not re.fullmatch(r"[0-9a-fA-F-]{1,36}", call.rest[0]):
         raise Failed('Must specify the ID of an invitation, as "txconsul invite list" shows it')

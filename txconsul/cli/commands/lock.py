@@ -7,6 +7,7 @@ import subprocess
 import threading
 
 from txconsul.children import CannotStartProgram
+from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.child_process import Child, exit_message, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
@@ -37,6 +38,7 @@ _NOT_ACQUIRED = "Shutdown triggered or timeout during lock acquisition"
     Flag("verbose", BOOL, "Show each step."),
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
+    arguments=PROGRAM,
 )
 def run(call: Call) -> int:
     """

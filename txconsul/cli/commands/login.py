@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
+from txconsul.cli.arguments import ONLY_FLAGS
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.acl.object_requests import Item, call_api
 from txconsul.cli.files import secret_file
@@ -45,6 +46,7 @@ def _remove(name: str) -> None:
     Flag("token-sink-file", STRING, "File for the token's secret. Required."),
     Flag("type", STRING, "Type of the auth method. With oidc, you log in with a browser."),
     *HTTP_WRITE_FLAGS,
+    arguments=ONLY_FLAGS,
 )
 def login(call: Call) -> None:
     """
@@ -57,8 +59,6 @@ def login(call: Call) -> None:
           $ txconsul login -method=sso -type=oidc -token-sink-file=token
           $ txconsul kv get -token-file=token shop/limits
     """
-    if call.rest:
-        raise Failed("Should have no non-flag arguments.")
     for name in ("method", "token-sink-file"):
         call.required_flag(name, f"Missing required '-{name}' flag")
     token = _log_in_with_browser(call) if call.flags["type"] == "oidc" else _log_in_with_bearer_token(call)
@@ -75,6 +75,7 @@ def login(call: Call) -> None:
 
 
 def _log_in_with_bearer_token(call: Call) -> Item:
+    call.warn_ignored("without -type=oidc", "oidc-callback-listen-addr")
     source = call.required_flag("bearer-token-file", "Missing required '-bearer-token-file' flag")
     try:
         bearer_token = read_text(source).strip()
@@ -102,6 +103,7 @@ def _log_in_with_browser(call: Call) -> Item:
         "After a login with OIDC, open the provider's logout page. Also set by CONSUL_LOGOUT_OPEN_BROWSER.",
     ),
     *HTTP_WRITE_FLAGS,
+    arguments=ONLY_FLAGS,
 )
 def logout(call: Call) -> None:
     """
@@ -112,8 +114,6 @@ def logout(call: Call) -> None:
 
           $ txconsul logout -token-file=token
     """
-    if call.rest:
-        raise Failed("Should have no non-flag arguments.")
     client = call.client()
     try:
         call_api(client, "POST", "/v1/acl/logout", "Error destroying token")

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from txconsul.cli.api_client import ApiError
+from txconsul.cli.arguments import ADDRESSES, Arguments
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.http_flags import CLIENT_FLAGS, PARTITION_FLAG
@@ -24,6 +25,7 @@ _STATUSES = ("none", "alive", "leaving", "left", "failed")
 _DEFAULT = "default"
 #: The tag C{role}, and the type that is shown for it.
 _TYPES = {"consul": "server", "node": "client"}
+_ONE_NODE = "A single node name must be specified to force leave.\n"
 _NOT_PERMITTED = "The token may not see any member. It needs the permission node:read."
 
 
@@ -146,7 +148,12 @@ def _address(member: Mapping[str, object]) -> str:
     return join_address(host, member.get("Port", 0))
 
 
-@command(Flag("wan", BOOL, "Join the WAN pool: the servers of all datacenters."), *CLIENT_FLAGS, PARTITION_FLAG)
+@command(
+    Flag("wan", BOOL, "Join the WAN pool: the servers of all datacenters."),
+    *CLIENT_FLAGS,
+    PARTITION_FLAG,
+    arguments=ADDRESSES,
+)
 def join(call: Call) -> int | None:
     """
     Usage: txconsul join [options] address ...
@@ -182,6 +189,7 @@ def join(call: Call) -> int | None:
     Flag("wan", BOOL, "Only in the WAN pool, where names are NODE.DATACENTER."),
     *CLIENT_FLAGS,
     PARTITION_FLAG,
+    arguments=Arguments(1, too_many=_ONE_NODE, status=SHOW_HELP),
 )
 def force_leave(call: Call) -> int | None:
     """
@@ -194,8 +202,8 @@ def force_leave(call: Call) -> int | None:
 
           $ txconsul force-leave -prune web-7
     """
-    if len(call.rest) != 1:
-        call.print_error("A single node name must be specified to force leave.\n")
+    if not call.rest:
+        call.print_error(_ONE_NODE)
         return SHOW_HELP
     params = {name: "1" for name in ("prune", "wan") if call.flags[name]}
     call.client().call(

@@ -9,7 +9,7 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from txconsul import plugins
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import Call, command
 from txconsul.language.go.flags import STRING, Flag
 
 
@@ -22,7 +22,7 @@ class _Row(NamedTuple):
     problem: str
 
 
-@command(Flag("format", STRING, "Output format, {pretty|json}.", default="pretty"))
+@command(Flag("format", STRING, "Output format, {pretty|json}.", default="pretty"), arguments=0)
 def run(call: Call) -> int:
     """
     Usage: txconsul plugins [options]
@@ -31,8 +31,6 @@ def run(call: Call) -> int:
       names and modules. The exit status is 2 if one is broken, cannot be
       imported, has the name of another, or is not found because of a mistake.
     """
-    if call.rest:
-        raise Failed(f"Too many arguments (expected 0, got {len(call.rest)})")
     as_json = call.wants_json()
     rows = list(_find_plugins())
     if as_json:

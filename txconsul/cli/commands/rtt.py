@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from txconsul.cli.api_client import APIClient
+from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
@@ -17,8 +18,14 @@ from txconsul.language.go.flags import BOOL, Flag
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.serf.coordinate import closest_segment, distance, have_same_dimensions
 
+_USAGE = "One or two node names must be specified\n"
 
-@command(Flag("wan", BOOL, "Compare servers of all datacenters instead of nodes of one."), *CLIENT_FLAGS)
+
+@command(
+    Flag("wan", BOOL, "Compare servers of all datacenters instead of nodes of one."),
+    *CLIENT_FLAGS,
+    arguments=Arguments(2, too_many=_USAGE, status=SHOW_HELP),
+)
 def run(call: Call) -> int | None:
     """
     Usage: txconsul rtt [options] node1 [node2]
@@ -33,8 +40,8 @@ def run(call: Call) -> int | None:
       Coordinates of the WAN and those of a datacenter cannot be compared.
     """
     nodes = list(call.rest)
-    if not 1 <= len(nodes) <= 2:
-        call.print_error("One or two node names must be specified\n")
+    if not nodes:
+        call.print_error(_USAGE)
         return SHOW_HELP
     client = call.client()
     wan = call.flags["wan"]

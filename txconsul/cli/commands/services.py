@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from txconsul.cli.arguments import MANY
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
+from txconsul.cli.http_flags import AGENT_ONLY_FLAGS, CLIENT_FLAGS, TENANCY_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import INT, KEY_VALUES, LIST, STRING, Flag
 from txconsul.language.go.strconv import atoi
@@ -101,7 +102,7 @@ _SERVICE_FLAGS = (
 )
 
 
-@command(*_SERVICE_FLAGS, *HTTP_WRITE_FLAGS)
+@command(*_SERVICE_FLAGS, *CLIENT_FLAGS, *AGENT_ONLY_FLAGS, *TENANCY_FLAGS, arguments=MANY)
 def register(call: Call) -> None:
     """
     Usage: txconsul services register [options] [FILE...]
@@ -185,7 +186,13 @@ def _services_of_files(call: Call) -> list[dict[str, object]]:
     return definitions
 
 
-@command(Flag("id", STRING, "ID of the service, instead of files."), *HTTP_WRITE_FLAGS)
+@command(
+    Flag("id", STRING, "ID of the service, instead of files."),
+    *CLIENT_FLAGS,
+    *AGENT_ONLY_FLAGS,
+    *TENANCY_FLAGS,
+    arguments=MANY,
+)
 def deregister(call: Call) -> None:
     """
     Usage: txconsul services deregister [options] [FILE...]

@@ -95,6 +95,7 @@ def _can_clear(call: Call) -> bool:
         default=_INTERVAL,
     ),
     Flag("once", BOOL, "Print the tables once, and end."),
+    arguments=0,
 )
 def run(call: Call) -> None:
     """
@@ -105,7 +106,6 @@ def run(call: Call) -> None:
       that exceed a rate limit of the agent. The tables are renewed until the
       command is interrupted. The token needs operator:read.
     """
-    call.limit_arguments(0)
     interval, part = divmod(call.flags["interval"], SECOND)
     if part or not 1 <= interval <= COUNTED_SECONDS_MAX:
         raise Failed(f"-interval must be whole seconds from 1s to {COUNTED_SECONDS_MAX}s")

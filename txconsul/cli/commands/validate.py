@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from txconsul.cli.arguments import MANY
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.language.go.flags import BOOL, STRING, Flag
 
@@ -10,6 +11,7 @@ from txconsul.language.go.flags import BOOL, STRING, Flag
     Flag("config-format", STRING, "Format of all files whatever their extension: 'hcl' or 'json'."),
     Flag("quiet", BOOL, "Show nothing if there is no error."),
     repeats_errors=True,
+    arguments=MANY,
 )
 def run(call: Call) -> None:
     """

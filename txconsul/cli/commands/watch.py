@@ -9,6 +9,7 @@ from contextlib import suppress
 
 from txconsul.children import CannotStartProgram
 from txconsul.cli.api_client import APIClient, ApiError
+from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
@@ -45,6 +46,7 @@ from txconsul.watches.result_json import render
     ),
     *CLIENT_FLAGS,
     *SERVER_FLAGS,
+    arguments=PROGRAM,
 )
 def run(call: Call) -> int:
     """
@@ -76,6 +78,8 @@ def run(call: Call) -> int:
         raise Failed(str(error)) from None
     if plan.type.startswith(AGENT_TYPES):
         raise Failed(f"Type {plan.type} is not supported in the CLI tool")
+    if plan.type == "event":
+        call.warn_ignored("with -type=event: an agent has only the events that it has received itself", "datacenter")
     cursors = CursorFile(call.flags["cursor-file"])
     progress = ChangeDetector(plan, cursors.load())
     # a request without token and leader, to report a wrong address at once

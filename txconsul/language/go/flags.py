@@ -144,6 +144,7 @@ class Flag(NamedTuple):
     @ivar default: the value without the flag. None means the type's default.
     @ivar into: the key of the value in L{Parsed}, if it is not the flag's name. Several flags may share one.
     @ivar hidden: not in the list of flags.
+    @ivar ignored: why the flag has no effect, for a warning. Empty if it has one.
     """
 
     name: str
@@ -152,6 +153,7 @@ class Flag(NamedTuple):
     default: object = None
     into: str = ""
     hidden: bool = False
+    ignored: str = ""
 
     @property
     def key(self) -> str:

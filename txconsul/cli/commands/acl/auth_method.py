@@ -100,6 +100,8 @@ def create(call: Call) -> None:
     flags = call.flags
     for name in ("type", "name"):
         call.required_flag(name, f"Missing required '-{name}' flag\n{call.command.help}")
+    if flags["max-token-ttl"] < 0:
+        raise Failed("-max-token-ttl must not be negative")
     kubernetes_config = _kubernetes_config(call)
     if flags["config"] and kubernetes_config:
         raise Failed("Cannot use command line arguments with '-config' flags")
@@ -116,7 +118,7 @@ def create(call: Call) -> None:
         "DisplayName": flags["display-name"],
         "Description": flags["description"],
         "TokenLocality": flags["token-locality"],
-        "MaxTokenTTL": max(flags["max-token-ttl"], 0),
+        "MaxTokenTTL": flags["max-token-ttl"],
         "Config": config or None,
     }
     if flags["token-name-format"]:  # older agents do not know the field

@@ -97,6 +97,7 @@ def update(call: Call) -> None:
     }
     fields = {"BindType": flags["bind-type"], **old, **changed_fields(call, changes), "ID": id}
     if fields["BindType"] != "templated-policy":
+        call.warn_ignored("unless the bind type is templated-policy", "bind-vars")
         fields["BindVars"] = None
     show(call, BINDING_RULE.update(client, id, fields), binding_rule_lines)
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, show, token_lines
 from txconsul.cli.commands.acl.object_requests import call_api
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
+from txconsul.cli.http_flags import AGENT_ONLY_FLAGS, CLIENT_FLAGS, HTTP_WRITE_FLAGS, TENANCY_FLAGS
 from txconsul.cli.input_data import load_text, read_text, text_from
 from txconsul.codec.apipath import api_path
 from txconsul.net.os_errors import file_error, system_error
@@ -22,7 +23,7 @@ def _read_secret(call: Call, name: str) -> str:
         raise Failed(f"{error_prefix}: Failed to read file: {reason}") from None
 
 
-@command(FORMAT, *HTTP_WRITE_FLAGS)
+@command(FORMAT, *HTTP_WRITE_FLAGS, arguments=1)
 def bootstrap(call: Call) -> None:
     """
     Usage: txconsul acl bootstrap [options] [SECRET_FILE]
@@ -34,8 +35,6 @@ def bootstrap(call: Call) -> None:
       SECRET_FILE is a file with a UUID as the token's secret, or - for standard
       input. By default the secret is random.
     """
-    if len(call.rest) > 1:
-        raise Failed("This command takes up to one argument")
     call.wants_json()  # an unknown format must not cost the only token
     secret = _read_secret(call, call.rest[0]) if call.rest else ""
     fields = {"BootstrapSecret": secret} if secret else None
@@ -46,7 +45,7 @@ def bootstrap(call: Call) -> None:
 _TYPES = ("agent", "default", "dns", "recovery", "replication", "config_file_service_registration")
 
 
-@command(*HTTP_WRITE_FLAGS)
+@command(*CLIENT_FLAGS, *AGENT_ONLY_FLAGS, *TENANCY_FLAGS, arguments=Arguments(2, has_secret=True))
 def set_agent_token(call: Call) -> None:
     """
     Usage: txconsul acl set-agent-token [options] TYPE TOKEN
@@ -67,8 +66,6 @@ def set_agent_token(call: Call) -> None:
         raise Failed("Error! Missing TYPE and TOKEN arguments")
     if len(arguments) == 1:
         raise Failed("Error! Missing TOKEN argument" if arguments[0] in _TYPES else "Error! MISSING TYPE argument")
-    if len(arguments) > 2:
-        raise Failed(f"Error! Too many arguments: expected 2 got {len(arguments)}")
     kind, secret = arguments[0], load_text(arguments[1], call.stdin).strip()
     client = call.client("Error connecting to Consul Agent: ")
     if kind not in _TYPES:

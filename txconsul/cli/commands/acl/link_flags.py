@@ -144,6 +144,9 @@ def templated_policies(call: Call, prefix: str = "") -> list[Item]:
     name, file = call.flags[f"{prefix}templated-policy"], call.flags[f"{prefix}templated-policy-file"]
     if file and call.flags["var"] and not name:
         raise Failed("-var has no effect on a templated policy from a file: set the variables in the file")
+    templates = (call.flags.values.get(f"{start}templated-policy") for start in ("", "append-", "replace-"))
+    if prefix != "replace-" and not any(templates):  # an update calls this function twice
+        call.warn_ignored("without the name of a templated policy", "var")
     if name:
         policies.append({"TemplateName": name, "TemplateVariables": _parse_variables(call.flags["var"])})
     if file:

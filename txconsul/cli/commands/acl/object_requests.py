@@ -40,6 +40,10 @@ def get_optional(client: APIClient, path: str, error_prefix: str) -> Item | None
     return None if response.status == 404 else response.fields()
 
 
+class UnknownPrefix(Failed):
+    """No ID starts with the given characters."""
+
+
 class ACLObjectKind(NamedTuple):
     """
     One kind of ACL objects. Its methods raise L{Failed} if the agent refuses the request.
@@ -85,7 +89,7 @@ class ACLObjectKind(NamedTuple):
         if len(ids) > 1:
             raise Failed(f"{error_prefix}: Partial {self.name.split()[-1]} ID is not unique")
         if not ids:
-            raise Failed(f"{error_prefix}: {self.unknown_id.format(name=self.name, id=id)}")
+            raise UnknownPrefix(f"{error_prefix}: {self.unknown_id.format(name=self.name, id=id)}")
         return ids[0]
 
     def read(self, client: APIClient, id: str, error_prefix: str = "") -> Item:
@@ -121,8 +125,12 @@ class ACLObjectKind(NamedTuple):
 
     def delete(self, call: Call, client: APIClient, id: str) -> None:
         """Delete an object, and print a message."""
-        call_api(client, "DELETE", api_path(self.path, id), f"Error deleting {self.name} {go_quoted(id)}")
+        error_prefix = f"Error deleting {self.name} {go_quoted(id)}"
+        response = client.call("DELETE", api_path(self.path, id), error_prefix=error_prefix)
+        response.json()
         call.print(f"{self.name.capitalize()} {go_quoted(id)} deleted successfully")
+        if warning := response.headers.get("x-consul-warning"):
+            call.print_error(f"Warning: {warning}")
 
 
 TOKEN = ACLObjectKind(
@@ -143,15 +151,20 @@ BINDING_RULE = ACLObjectKind(
 )
 
 
-def id_or_name(call: Call, missing: str = "Must specify either the -id or -name parameters") -> tuple[str, str]:
+def id_or_name(
+    call: Call, missing: str = "Must specify either the -id or -name parameters", *, renames: bool = False
+) -> tuple[str, str]:
     """
     The values of C{-id} and C{-name}.
 
+    @param renames: the command uses a name beside an ID.
     @raise Failed: neither is given; the message is C{missing}.
     """
     id, name = call.flags["id"], call.flags["name"]
     if not id and not name:
         raise Failed(missing)
+    if id and not renames:
+        call.warn_ignored("with -id", "name")
     return id, name
 
 

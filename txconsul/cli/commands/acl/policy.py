@@ -124,7 +124,7 @@ def update(call: Call) -> None:
           $ txconsul acl policy update -name=shop -rules=@shop.hcl
     """
     flags = call.flags
-    id, name = id_or_name(call)
+    id, name = id_or_name(call, renames=True)
     client = call.client()
     id = _full_id(client, id, name)
     changes = {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.cli.api_client import APIClient
+from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, show, show_all, token_lines
 from txconsul.cli.commands.acl.link_flags import (
@@ -21,7 +21,16 @@ from txconsul.cli.commands.acl.link_flags import (
     templated_policies,
     templates_after_update,
 )
-from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, ACLObjectKind, Item, call_api, changed_fields
+from txconsul.cli.commands.acl.object_requests import (
+    POLICY,
+    ROLE,
+    TOKEN,
+    ACLObjectKind,
+    Item,
+    UnknownPrefix,
+    call_api,
+    changed_fields,
+)
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
@@ -32,6 +41,7 @@ _ACCESSOR_FLAGS = (
     Flag("id", STRING, "The older name of -accessor-id.", hidden=True),
 )
 _NAME = Flag("name", STRING, "Name of the token; it need not be unique.")
+_CERTAIN_PREFIX_LENGTH = 8
 _MISSING = "Must specify the -accessor-id parameter"
 _MISSING_UPDATE = "Cannot update a token without specifying the -accessor-id parameter"
 
@@ -44,6 +54,8 @@ def _accessor_id(call: Call, client: APIClient, missing: str, error_prefix: str 
     @raise Failed: that, or there is no such token, or several.
     """
     id = call.flags["accessor-id"]
+    if id:
+        call.warn_ignored("with -accessor-id", "id")
     if not id and call.flags["id"]:
         id = call.flags["id"]
         call.print_error("Use the -accessor-id parameter to specify token by Accessor ID")
@@ -100,6 +112,7 @@ def read(call: Call) -> None:
     if call.flags["self"]:
         if call.flags["expanded"]:
             raise Failed("Cannot use both -expanded and -self. Instead, use -expanded and -accessor-id=<accessor id>.")
+        call.warn_ignored("with -self", "accessor-id", "id")
         show(call, call_api(client, "GET", "/v1/acl/token/self", "Error reading token"), token_lines)
         return
     id = _accessor_id(call, client, _MISSING)
@@ -140,6 +153,8 @@ def create(call: Call) -> None:
     flags = call.flags
     needed = "policy-name policy-id role-name role-id service-identity node-identity"
     require_link(call, "token", [*needed.split(), "templated-policy", "templated-policy-file"], ", or")
+    if flags["expires-ttl"] < 0:
+        raise Failed("-expires-ttl must not be negative")
     client = call.client()
     fields = {
         "AccessorID": flags["accessor"],
@@ -258,4 +273,25 @@ def delete(call: Call) -> None:
           $ txconsul acl token delete -accessor-id=986193
     """
     client = call.client()
-    TOKEN.delete(call, client, _accessor_id(call, client, _MISSING))
+    try:
+        id = _accessor_id(call, client, _MISSING)
+    except (StatusError, UnknownPrefix):
+        if not call.flags["datacenter"] or not (id := _id_in_own_datacenter(call, client)):
+            raise
+    TOKEN.delete(call, client, id)
+
+
+def _id_in_own_datacenter(call: Call, client: APIClient) -> str:
+    """
+    Return the whole ID of a token that the named datacenter has not listed; empty unless exactly one matches.
+
+    It is global, or an earlier release has created it in the agent's datacenter instead. A short prefix finds no local
+    token, since it may match by chance.
+    """
+    prefix = call.flags["accessor-id"] or call.flags["id"]
+    try:
+        tokens = [token for token in TOKEN.list_all(client, dc="") if token["AccessorID"].startswith(prefix)]
+    except StatusError:
+        return ""
+    is_certain = len(tokens) == 1 and (not tokens[0].get("Local") or len(prefix) >= _CERTAIN_PREFIX_LENGTH)
+    return tokens[0]["AccessorID"] if is_certain else ""

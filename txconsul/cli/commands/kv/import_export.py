@@ -11,6 +11,7 @@ from typing import Any, BinaryIO
 
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError
+from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.files import is_seekable, temporary_file
 from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
@@ -37,7 +38,11 @@ class ExportEntry:
     namespace: str = ""
 
 
-@command(Flag("prefix", STRING, "Prefix for every key."), *HTTP_WRITE_FLAGS)
+@command(
+    Flag("prefix", STRING, "Prefix for every key."),
+    *HTTP_WRITE_FLAGS,
+    arguments=Arguments(1, too_many="Error! Too many arguments (expected 1, got {count})"),
+)
 def run(call: Call) -> None:
     """
     Usage: txconsul kv import [options] DATA
@@ -56,8 +61,6 @@ def run(call: Call) -> None:
     """
     if not call.rest:
         raise Failed("Error! Missing DATA argument")
-    if len(call.rest) > 1:
-        raise Failed(f"Error! Too many arguments (expected 1, got {len(call.rest)})")
     if not call.rest[0]:
         raise Failed("Error! Empty DATA argument")
     with _open_seekable(call, call.rest[0]) as text:

@@ -8,9 +8,10 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator
 
 from txconsul.cli import kv_requests
-from txconsul.cli.api_client import ApiError
+from txconsul.cli.api_client import APIClient, ApiError
+from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command, failing
-from txconsul.cli.go_error_messages import to_bytes
+from txconsul.cli.go_error_messages import go_quoted, to_bytes
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.kv_requests import KeyAndValue
 from txconsul.language.go.flags import BOOL, DURATION, STRING, UINT, Flag
@@ -23,6 +24,7 @@ from txconsul.language.go.flags import BOOL, DURATION, STRING, UINT, Flag
     Flag("recurse", BOOL, "Show all keys with the prefix."),
     Flag("separator", STRING, "With -keys: cut names after this text, if it follows the prefix.", default="/"),
     *HTTP_FLAGS,
+    arguments=1,
 )
 def get(call: Call) -> None:
     """
@@ -45,11 +47,14 @@ def get(call: Call) -> None:
 
       Without a prefix, both start at the root.
     """
-    call.limit_arguments(1)
     key = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     recurse, names = call.flags["recurse"], call.flags["keys"]
     if not key and not (recurse or names):
         raise Failed("Error! Missing KEY argument")
+    if recurse or not names:
+        call.warn_ignored("with -recurse, and without -keys", "separator")
+    if names:
+        call.warn_ignored("with -keys", "base64", *([] if recurse else ["detailed"]))
     client = call.client()
     with failing("Error querying Consul agent", ApiError):
         if names and not recurse:
@@ -104,6 +109,7 @@ def _format_details(entry: KeyAndValue, value: bytes | None) -> bytes:
     Flag("session", STRING, "ID of the session for -acquire and -release."),
     Flag("ttl", DURATION, "Delete the key after this time, unless it is written again. By default, it stays."),
     *HTTP_WRITE_FLAGS,
+    arguments=Arguments(2, too_many="Error! Too many arguments (expected 1 or 2, got {count})"),
 )
 def put(call: Call) -> None:
     """
@@ -148,6 +154,12 @@ def put(call: Call) -> None:
         raise Failed("Error! -ttl must not be negative")
     if (flags["acquire"] or flags["release"]) and not flags["session"]:
         raise Failed("Error! Missing -session (required with -acquire and -release)")
+    if flags["cas"]:
+        call.warn_ignored("with -cas", "acquire", "release", "session")
+    elif flags["acquire"]:
+        call.warn_ignored("with -acquire", "release")
+    elif not flags["release"]:
+        call.warn_ignored("without -acquire or -release", "session")
     client = call.client()
     index = flags["modify-index"]
     params, done, refusal = {}, f"Success! Data written to: {key}", ""
@@ -176,8 +188,6 @@ def _key_and_value(call: Call) -> tuple[str, bytes]:
 
     if not call.rest:
         raise Failed("Error! Missing KEY argument")
-    if len(call.rest) > 2:
-        raise Failed(f"Error! Too many arguments (expected 1 or 2, got {len(call.rest)})")
     if len(call.rest) == 1:
         return call.rest[0], b""
     try:
@@ -191,6 +201,7 @@ def _key_and_value(call: Call) -> tuple[str, bytes]:
     Flag("modify-index", UINT, "The ModifyIndex for -cas."),
     Flag("recurse", BOOL, "Delete all keys with the prefix."),
     *HTTP_WRITE_FLAGS,
+    arguments=1,
 )
 def delete(call: Call) -> None:
     """
@@ -205,7 +216,6 @@ def delete(call: Call) -> None:
 
           $ txconsul kv delete -recurse shop/
     """
-    call.limit_arguments(1)
     key = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     cas, index, recurse = call.flags["cas"], call.flags["modify-index"], call.flags["recurse"]
     if not key and not recurse:
@@ -236,21 +246,36 @@ _search_special = re.compile("[<>&\u2028\u2029]").search
 _ESCAPED = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026", "\u2028": "\\u2028", "\u2029": "\\u2029"})
 
 
-@command(*HTTP_FLAGS)
+@command(*HTTP_FLAGS, arguments=1)
 def export(call: Call) -> None:
     """
     Usage: txconsul kv export [options] [KEY_OR_PREFIX]
 
       Writes all keys with a prefix as JSON, with values in base64, for txconsul kv
-      import. Without a prefix, it writes all keys.
+      import. Without a prefix, it writes all keys. Expiry times are left out, with
+      a warning.
 
           $ txconsul kv export shop/ > shop.json
     """
-    call.limit_arguments(1)
     prefix = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     client = call.client()
     with failing("Error querying Consul agent", ApiError):
         call.print_lines(_json_lines(kv_requests.list_entries(client, prefix)), raw=True)
+    _warn_of_expiry(call, client, prefix)
+
+
+def _warn_of_expiry(call: Call, client: APIClient, prefix: str) -> None:
+    """Warn if a key with the prefix expires. The format of an export is Consul's, which has no place for that."""
+    try:
+        key = kv_requests.first_expiring_key(client, prefix)
+    except ApiError as error:
+        call.print_error(f"Warning: the export is complete, but it is not known whether keys of it expire: {error}")
+        return
+    if key is not None:
+        call.print_error(
+            f"Warning: at least one exported key expires: {go_quoted(key)}."
+            " An export has no expiry times, so imported copies stay until they are deleted."
+        )
 
 
 def _json_lines(entries: Iterable[KeyAndValue]) -> Iterator[str]:

@@ -66,6 +66,7 @@ _INSECURE = "services take traffic without mutual TLS, which anybody on the netw
     Flag("cas", BOOL, "Write only if the entry's ModifyIndex is that of -modify-index."),
     Flag("modify-index", UINT, "The ModifyIndex for -cas. 0 means that the entry must not exist."),
     *HTTP_WRITE_FLAGS,
+    arguments=1,
 )
 def write(call: Call) -> None:
     """
@@ -84,8 +85,10 @@ def write(call: Call) -> None:
     from txconsul.cli.commands.mesh.config_entry_file import load_entry
     from txconsul.codec.json import encode
 
-    if len(call.rest) != 1:
+    if not call.rest:
         raise Failed("Must provide exactly one positional argument to specify the config entry to write")
+    if not call.flags["cas"]:
+        call.warn_ignored("without -cas", "modify-index")
     entry = load_entry(call.rest[0], call.stdin, call.print_error)
     kind_and_name = f"{entry.KIND}/{entry.entry_name}"
     client = call.client(_CONNECTING)

@@ -8,6 +8,7 @@ import sys
 from typing import Any
 
 from txconsul.cli.api_client import ApiError
+from txconsul.cli.arguments import PROGRAM_OPTIONS
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.mesh.envoy_addresses import (
     GRPC_FLAGS,
@@ -80,6 +81,7 @@ _HOT_RESTART_OPTIONS = frozenset(
     Flag("enable-config-gen-logging", BOOL, "Log the steps of this command to standard error."),
     *VERSION_FLAGS,
     *HTTP_FLAGS,
+    arguments=PROGRAM_OPTIONS,
 )
 def run(call: Call) -> int:
     """
@@ -124,6 +126,10 @@ def _read_options(call: Call) -> BootstrapOptions:
     flags = call.flags
     if flags["node-name"] and not (flags["proxy-id"] or call.environment.get("CONNECT_PROXY_ID")):
         raise Failed("'-node-name' requires '-proxy-id'")
+    if not flags["node-name"]:
+        call.warn_ignored("without -node-name: the proxy belongs to its agent", "datacenter")
+    if flags["bootstrap"] and call.rest:
+        call.print_error("Warning: the words behind the flags are ignored: -bootstrap does not run Envoy.")
     admin = parse_address("-admin-bind", flags["admin-bind"]) if flags["admin-bind"] else None
     prometheus = prometheus_options(call)
     id = gateway_id(call, proxy_id(call))

@@ -73,6 +73,7 @@ def gateway_id(call: Call, explicit_id: str) -> str:
         if call.flags["node-name"]:
             raise Failed("'-register' cannot be used with '-node-name'")
         return _register(call, GATEWAYS[name], explicit_id)
+    call.warn_ignored("without -register", "wan-address", "bind-address", "deregister-after-critical", "service")
     if explicit_id or not name:
         return explicit_id
     kind = GATEWAYS[name]

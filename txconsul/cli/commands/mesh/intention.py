@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
-from txconsul.cli.api_client import APIClient
+from txconsul.cli.api_client import APIClient, StatusError
+from txconsul.cli.arguments import MANY, Arguments
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
@@ -45,7 +47,7 @@ def _find(client: APIClient, words: list[str]) -> dict[str, Any]:
 
     @raise Failed: there is none.
     """
-    if len(words) not in (1, 2):
+    if not words:
         raise Failed("command requires exactly 1 or 2 arguments")
     intention = _read(client, "Error reading the intention", *words)
     if intention is not None:
@@ -102,7 +104,7 @@ def list_(call: Call) -> int:
 _NEVER = "Monday, 01-Jan-01 00:00:00 UTC"
 
 
-@command(*HTTP_FLAGS)
+@command(*HTTP_FLAGS, arguments=2)
 def get(call: Call) -> None:
     """
     Usage: txconsul intention get [options] SOURCE DESTINATION
@@ -138,6 +140,7 @@ def _format_local_time(time: str | None) -> str:
     Flag("replace", BOOL, "Replace an intention for the same services."),
     Flag("meta", KEY_VALUES, "Metadata of the intention, as key=value. May be repeated."),
     *HTTP_WRITE_FLAGS,
+    arguments=MANY,
 )
 def create(call: Call) -> None:
     """
@@ -155,7 +158,8 @@ def create(call: Call) -> None:
           $ txconsul intention create -file web-db.json api-db.json
 
       If an intention for the same services exists, this is an error, or with
-      -replace the new one replaces it.
+      -replace the new one replaces it. If a service-intentions config entry has
+      written the destination's intentions, change that entry instead.
     """
     if call.flags["allow"] and call.flags["deny"]:
         raise Failed("Only one of -allow or -deny may be specified.")
@@ -166,10 +170,24 @@ def create(call: Call) -> None:
     for intention in intentions:
         if call.flags["replace"] and _replace_existing(client, intention):
             continue
-        client.call(
-            "POST", _PATH, body=intention, error_prefix=f"Error creating intention {go_quoted(_summary(intention))}"
-        )
+        error_prefix = f"Error creating intention {go_quoted(_summary(intention))}"
+        try:
+            client.call("POST", _PATH, body=intention, error_prefix=error_prefix)
+        except StatusError as error:
+            if "via a service-intentions config entry" not in str(error):
+                raise
+            raise Failed(f"{error}\n{_edit_entry(intention)}") from None
         call.print(f"Created: {_summary(intention)}")
+
+
+def _edit_entry(intention: Mapping[str, object]) -> str:
+    """Return how to change the intentions of a destination that a config entry has written."""
+    name = shlex.quote(str(intention.get("DestinationName", "")))
+    return (
+        "A config entry has written the intentions of this destination. Change its Sources instead:\n"
+        f"    txconsul config read -kind=service-intentions -name={name} > entry.json\n"
+        "    txconsul config write entry.json"
+    )
 
 
 def _from_arguments(call: Call) -> dict[str, object]:
@@ -218,13 +236,15 @@ def _replace_existing(client: APIClient, intention: Mapping[str, object]) -> boo
     old = _read(client, f"Error looking up intention for replacement {which}", source, destination)
     if old is None:
         return False
+    if not old.get("ID"):
+        raise Failed(f"Error replacing intention {which}\n{_edit_entry(intention)}")
     client.call(
         "PUT", api_path(_PATH, old.get("ID") or ""), body=intention, error_prefix=f"Error replacing intention {which}"
     )
     return True
 
 
-@command(*HTTP_WRITE_FLAGS)
+@command(*HTTP_WRITE_FLAGS, arguments=2)
 def delete(call: Call) -> None:
     """
     Usage: txconsul intention delete [options] SOURCE DESTINATION
@@ -236,13 +256,13 @@ def delete(call: Call) -> None:
           $ txconsul intention delete web db
     """
     client = call.client()
-    if len(call.rest) not in (1, 2):
+    if not call.rest:
         raise Failed("command requires exactly 1 or 2 arguments")
     client.call("DELETE", *_path_of(call.rest), error_prefix="Error deleting the intention")
     call.print("Intention deleted.")
 
 
-@command(*HTTP_FLAGS)
+@command(*HTTP_FLAGS, arguments=Arguments(2, status=2))
 def check(call: Call) -> int:
     """
     Usage: txconsul intention check [options] SOURCE DESTINATION
@@ -271,6 +291,7 @@ def check(call: Call) -> int:
     Flag("destination", BOOL, "List intentions whose destination is the service, which is the default."),
     Flag("source", BOOL, "List intentions whose source is the service."),
     *HTTP_FLAGS,
+    arguments=1,
 )
 def match(call: Call) -> None:
     """
@@ -282,7 +303,7 @@ def match(call: Call) -> None:
           $ txconsul intention match db
           $ txconsul intention match -source web
     """
-    if len(call.rest) != 1:
+    if not call.rest:
         raise Failed("Error: command requires exactly one argument: src or dst")
     if call.flags["source"] and call.flags["destination"]:
         raise Failed("Error: only one of -source or -destination may be specified")

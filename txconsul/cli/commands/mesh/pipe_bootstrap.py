@@ -16,7 +16,7 @@ _TIMEOUT_SECONDS = 10.0
 _TIMED_OUT = 99
 
 
-@command()
+@command(arguments=1)
 def run(call: Call) -> int:
     """
     Usage: txconsul connect envoy pipe-bootstrap PIPE
@@ -24,7 +24,7 @@ def run(call: Call) -> int:
       Copies standard input into a named pipe, and removes the pipe. If nobody has
       read it after ten seconds, the exit status is 99.
     """
-    if len(call.rest) != 1:
+    if not call.rest:
         raise Failed("Expecting named pipe path as argument")
     (path,) = call.rest
     try:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from txconsul.cli.arguments import ONLY_FLAGS
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.mesh.own_agent import wants_dual_stack
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     Flag("log-json", BOOL, "Write the log as JSON."),
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
+    arguments=ONLY_FLAGS,
 )
 def run(call: Call) -> int:
     """
@@ -53,8 +55,6 @@ def run(call: Call) -> int:
     """
     from txconsul.agent.logs.formatting import LEVELS
 
-    if call.rest:
-        raise Failed("Should have no non-flag arguments.")
     if call.flags["log-level"].lower() not in LEVELS:
         raise Failed(f"Invalid log level: {call.flags['log-level']}. Valid log levels are {', '.join(LEVELS)}")
     id, settings = proxy_id(call), None
@@ -65,6 +65,15 @@ def run(call: Call) -> int:
             raise Failed(str(error)) from None
     if call.flags["register"] and (settings is None or settings.public is None):
         raise Failed("-register may only be specified with -service and -listen")
+    if id:
+        call.warn_ignored("for a registered proxy", "service", "upstream", "listen", "service-addr")
+    elif not call.flags["listen"]:
+        call.warn_ignored("without -listen", "service-addr")
+    if not call.flags["register"]:
+        call.warn_ignored("without -register", "register-id")
+    call.warn_ignored(
+        "for the proxy itself, which belongs to its agent. Only upstreams are looked up there", "datacenter"
+    )
     call.client()  # reports a wrong address of the agent before the proxy starts
     _run_proxy(call, id, settings)
     return 0

@@ -58,6 +58,7 @@ class _ProxyPorts(NamedTuple):
     Flag("dry-run", BOOL, "Show the rules, and change nothing."),
     *CLIENT_FLAGS,
     *TENANCY_FLAGS,
+    arguments=0,
 )
 def run(call: Call) -> None:
     """
@@ -91,7 +92,6 @@ def run(call: Call) -> None:
 def _redirection(call: Call) -> Redirection:
     """@raise ValueError: a flag or the registration has an invalid value."""
     flags = call.flags
-    call.limit_arguments(0)
     call.required_flag("proxy-uid", "-proxy-uid is required")
 
     def one(flag: str, parse: Callable[[str], T], text: object = None) -> T:

@@ -22,6 +22,7 @@ def proxy_id(call: Call) -> str:
     id: str = call.flags["proxy-id"] or call.environment.get("CONNECT_PROXY_ID", "")
     service = call.flags["sidecar-for"] or call.environment.get("CONNECT_SIDECAR_FOR", "")
     if id or not service:
+        call.warn_ignored("if the proxy's ID is given", "sidecar-for")
         return id
 
     def is_sidecar(registration: Mapping[str, object]) -> bool:

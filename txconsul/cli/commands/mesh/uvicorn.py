@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 
+from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.language.go.flags import INT, LIST, STRING, Flag
@@ -33,6 +34,7 @@ _VARIABLES = {
     Flag("expose", LIST, "A `path` that anybody may GET at that port, such as /metrics. May be repeated."),
     Flag("check", STRING, "A `path` that is exposed too, and that the agent requests as a health check."),
     *CLIENT_FLAGS,
+    arguments=PROGRAM,
 )
 def run(call: Call) -> int:
     """

@@ -35,6 +35,7 @@ _NAMES_MAX = 5
     Flag("config-dir", LIST, "A folder with an agent's configuration files, which are checked too. May be repeated."),
     Flag("config-file", LIST, "The same for one file."),
     Flag("format", STRING, "Output format: pretty or json.", "pretty"),
+    arguments=1,
 )
 def run(call: Call) -> int:
     """
@@ -53,7 +54,6 @@ def run(call: Call) -> int:
 
           $ txconsul migrate check -http-addr=10.0.0.1:8500
     """
-    call.limit_arguments(1)
     wants_json = call.wants_json()
     with _open(call) as (_, state):
         problems, notes = _check(call, state)

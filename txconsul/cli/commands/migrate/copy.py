@@ -42,7 +42,7 @@ _MEMBERS = "serf/local.snapshot"
 _RAFT_DATA = ("raft/raft.db", "raft/wal", "raft/vote", "raft/backend")
 
 
-@command()
+@command(arguments=2)
 def run(call: Call) -> None:
     """
     Usage: txconsul migrate copy OLD NEW
@@ -56,7 +56,6 @@ def run(call: Call) -> None:
 
           $ txconsul migrate copy /var/lib/consul /var/lib/txconsul
     """
-    call.limit_arguments(2)
     if len(call.rest) < 2 or not all(call.rest):
         raise Failed("Must specify the old and the new data directory")
     old, new = (Path(os.path.realpath(path)) for path in call.rest)

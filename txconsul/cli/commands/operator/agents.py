@@ -48,7 +48,12 @@ That machine also knew the following. If it is lost, replace them:
   - All other data of {datacenter}, such as secrets in the key-value store and those of cluster peerings."""
 
 
-@command(Flag("format", STRING, "Output format: pretty or json.", default="pretty"), *CLIENT_FLAGS, *SERVER_FLAGS)
+@command(
+    Flag("format", STRING, "Output format: pretty or json.", default="pretty"),
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+    arguments=0,
+)
 def list_agents(call: Call) -> None:
     """
     Usage: txconsul operator list-agents [options]
@@ -58,7 +63,6 @@ def list_agents(call: Call) -> None:
       remove-agent". One is "unseen" if it has not joined since its admission, a
       start of the servers, or a restore. The token needs acl:read.
     """
-    call.limit_arguments(0)
     as_json = call.wants_json()
     agents = call.client().call("GET", "/v1/operator/agents", error_prefix="Error listing the agents").objects()
     if as_json:
@@ -69,7 +73,7 @@ def list_agents(call: Call) -> None:
     call.print(table([("Node", "Role", "Status", "ID", "Admitted"), *rows]))
 
 
-@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS)
+@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS, arguments=1)
 def remove_agent(call: Call) -> None:
     """
     Usage: txconsul operator remove-agent [options] NAME
@@ -85,7 +89,6 @@ def remove_agent(call: Call) -> None:
       The output says what else that machine knew, and how to replace it. A client
       agent's invitation stays valid if it has uses left, and the output names it.
     """
-    call.limit_arguments(1)
     if not call.rest or not call.rest[0]:
         raise Failed('Must specify the name of a node, as "txconsul operator list-agents" shows it')
     client = call.client()
@@ -133,6 +136,7 @@ def _asked_agent(client: APIClient) -> tuple[str, str] | None:
     Flag("distrust", BOOL, "Distrust the earlier roots within seconds, and delete all open invitations."),
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
+    arguments=0,
 )
 def rotate_authority(call: Call) -> None:
     """
@@ -145,7 +149,6 @@ def rotate_authority(call: Call) -> None:
       The earlier root stays trusted for 30 days. If its key may be known to others,
       for example from a snapshot, use -distrust.
     """
-    call.limit_arguments(0)
     client, distrusts = call.client(), call.flags["distrust"]
     failed = []
     for datacenter in [call.flags["datacenter"]] if call.flags["datacenter"] else _datacenters(client):

@@ -14,7 +14,7 @@ from txconsul.language.go.flags import STRING, Flag
 _HEADINGS = {"blocker": "Fix first:", "loss": "Would be lost:", "note": "Notes:"}
 
 
-@command(Flag("format", STRING, "Output format: pretty or json.", default="pretty"), *CLIENT_FLAGS)
+@command(Flag("format", STRING, "Output format: pretty or json.", default="pretty"), *CLIENT_FLAGS, arguments=0)
 def run(call: Call) -> int:
     """
     Usage: txconsul operator datacenter check-promotion [options]
@@ -26,7 +26,6 @@ def run(call: Call) -> int:
       The exit status is 0 if the datacenter is ready, 2 if something must be
       fixed first or would be lost, and 1 if the check cannot be made.
     """
-    call.limit_arguments(0)
     as_json = call.wants_json()
     with failing("Error checking the promotion", ApiError):
         try:

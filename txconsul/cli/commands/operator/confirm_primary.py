@@ -16,6 +16,7 @@ from txconsul.language.go.flags import BOOL, STRING, Flag
     Flag("yes", BOOL, "Confirm the new cluster. Without this flag, nothing is changed."),
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
+    arguments=0,
 )
 def run(call: Call) -> None:
     """
@@ -36,7 +37,6 @@ def run(call: Call) -> None:
       lose data by following another. Copy that data to the primary first. Then
       run this command in the paused datacenter, with one of its own tokens.
     """
-    call.limit_arguments(0)
     confirms, source = call.flags["yes"], call.flags["source"]
     params = {**({"source": source} if source else {}), **({} if confirms else {"dry-run": ""})}
     path, error_prefix = "/v1/txconsul/datacenter/confirm-primary", "Error confirming the datacenter"

@@ -44,6 +44,7 @@ _REPAIR_STATE = (
     DATACENTER_FLAG,
     Flag("detailed", BOOL, "Show all findings and consequences in full."),
     Flag("verify-state", BOOL, "Check instead that all servers have equal data. Needs a leader and operator:write."),
+    arguments=0,
 )
 def run(call: Call) -> int:
     """
@@ -58,7 +59,6 @@ def run(call: Call) -> int:
       The exit status is 0 if it finds no fault, also if the examination is
       incomplete. It is 2 if it finds one, and 1 if the agent cannot be asked.
     """
-    call.limit_arguments(0)
     if call.flags["verify-state"]:
         return _verify_state(call)
     with failing("Error examining the datacenter", ApiError):

@@ -70,7 +70,10 @@ ports {{
 """
 
 
-@command(Flag("data-dir", STRING, "The agent's data `directory`. Default: ./txconsul-data, else /var/lib/txconsul."))
+@command(
+    Flag("data-dir", STRING, "The agent's data `directory`. Default: ./txconsul-data, else /var/lib/txconsul."),
+    arguments=1,
+)
 def run(call: Call) -> None:
     """
     Usage: txconsul operator export-for-consul [options] DIRECTORY
@@ -85,7 +88,6 @@ def run(call: Call) -> None:
     """
     from txconsul.connect.certificate_parsing import read_certificate
 
-    call.limit_arguments(1)
     if not call.rest or not call.rest[0]:
         raise Failed("Must specify the directory for the files")
     target, now = os.path.abspath(call.rest[0]), time.time()

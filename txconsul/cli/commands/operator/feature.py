@@ -6,6 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from txconsul.cli.arguments import INTERSPERSED
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
@@ -51,18 +52,17 @@ def _print(call: Call, gates: Sequence[Mapping[str, Any]]) -> None:
         call.print(table([[*_COLUMNS], *([str(gate[key]).lower() for key in _COLUMNS.values()] for gate in gates)]))
 
 
-@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS)
+@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
 def list_gates(call: Call) -> None:
     """
     Usage: txconsul operator feature list [options]
 
       Lists the feature gates of Consul 2.1, and whether txconsul has each feature.
     """
-    call.limit_arguments(0)
     _print(call, call.client().call("GET", f"{_PATH}s", error_prefix="Error listing feature gates").json())
 
 
-@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS)
+@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=INTERSPERSED)
 def get_gate(call: Call) -> None:
     """
     Usage: txconsul operator feature get [options] NAME
@@ -77,7 +77,11 @@ def get_gate(call: Call) -> None:
 
 
 @command(
-    Flag("cas", STRING, "Set the gate only if this is the policy index."), _FORMAT, *CLIENT_FLAGS, *SERVER_WRITE_FLAGS
+    Flag("cas", STRING, "Set the gate only if this is the policy index."),
+    _FORMAT,
+    *CLIENT_FLAGS,
+    *SERVER_WRITE_FLAGS,
+    arguments=INTERSPERSED,
 )
 def set_gate(call: Call) -> None:
     """

@@ -7,7 +7,7 @@ from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
 
 
-@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS)
+@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS, arguments=1)
 def run(call: Call) -> None:
     """
     Usage: txconsul operator datacenter forget [options] NAME
@@ -19,7 +19,6 @@ def run(call: Call) -> None:
       The primary datacenter decides, so it must be reachable. The token needs
       acl:write.
     """
-    call.limit_arguments(1)
     if not call.rest or not call.rest[0]:
         raise Failed("Give the name of the datacenter")
     name = call.rest[0]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from txconsul.cli.api_client import ApiError
+from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
@@ -145,6 +146,7 @@ _INVITE = """\
     Flag("before", UINT, "With -save: leave out the log entry with this `index`, and all later ones."),
     Flag("data-dir", STRING, "Data directory of an agent that does not run."),
     Flag("save", STRING, "Write the server's data to this snapshot `file`, without changing that data."),
+    arguments=Arguments(0, tolerates=lambda words: words == ["true"]),
 )
 def recover(call: Call) -> None:
     """
@@ -169,8 +171,6 @@ def recover(call: Call) -> None:
 
           $ txconsul operator raft recover -data-dir=DIR -save=FILE -before=1234
     """
-    if call.rest != ["true"]:  # "-alone true" does what it says, but "-alone false" would do the same
-        call.limit_arguments(0)
     path = call.required_flag("data-dir", "Must specify -data-dir")
     if call.flags["address"] and not call.flags["alone"]:
         raise Failed("-address needs -alone")

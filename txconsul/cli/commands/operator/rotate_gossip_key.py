@@ -28,6 +28,7 @@ Pool = Mapping[str, Any]
     Flag("detach", BOOL, "Begin the rotation, and do not wait for its end."),
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
+    arguments=0,
 )
 def run(call: Call) -> None:
     """
@@ -41,7 +42,6 @@ def run(call: Call) -> None:
       Agents and datacenters that are off are named. They fetch the new keys when
       they return. The token needs keyring:write.
     """
-    call.limit_arguments(0)
     client, local_only = call.client(), call.flags["local-only"]
     params = {"local-only": "true"} if local_only else {}
     response = client.call("PUT", _PATH, params, error_prefix="Error rotating the gossip key")

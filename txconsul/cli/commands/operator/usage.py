@@ -20,6 +20,7 @@ _Usage = Mapping[str, Mapping[str, Any]]
     Flag("all-datacenters", BOOL, "Count in all datacenters."),
     *CLIENT_FLAGS,
     *SERVER_FLAGS,
+    arguments=0,
 )
 def instances(call: Call) -> None:
     """
@@ -30,7 +31,6 @@ def instances(call: Call) -> None:
           $ txconsul operator usage instances
           $ txconsul operator usage instances -connect
     """
-    call.limit_arguments(0)
     billable, connect, everywhere = (call.flags[name] for name in ("billable", "connect", "all-datacenters"))
     if billable and connect:
         raise Failed("Cannot specify both -billable and -connect flags")

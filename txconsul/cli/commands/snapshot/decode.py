@@ -45,7 +45,7 @@ _RECORDS: dict[int, type[Record]] = {
 }
 
 
-@command(repeats_errors=True)
+@command(repeats_errors=True, arguments=1)
 def run(call: Call) -> None:
     """
     Usage: txconsul snapshot decode [options] FILE

@@ -34,7 +34,6 @@ def file_argument(call: Call) -> str:
     """
     if not call.rest:
         raise Failed("Missing FILE argument")
-    call.limit_arguments(1)
     return call.rest[0]
 
 

@@ -177,6 +177,7 @@ _RULE = "----"
     Flag("kvdetails", BOOL, "Show also the size of keys, grouped by the first parts of their names."),
     Flag("kvfilter", STRING, "With -kvdetails: only keys with this prefix."),
     repeats_errors=True,
+    arguments=1,
 )
 def run(call: Call) -> None:
     """
@@ -199,6 +200,8 @@ def run(call: Call) -> None:
     if depth < 0:
         raise Failed("-kvdepth must not be negative")
     groups = KeyGrouping(depth, to_bytes(call.flags["kvfilter"])) if call.flags["kvdetails"] else None
+    if groups is None:
+        call.warn_ignored("without -kvdetails", "kvdepth", "kvfilter")
     with open_snapshot(name) as (meta, state), failing("Error extracting snapshot data", BadMessage):
         statistics = survey(state.read, groups)
     with failing("Error outputting enhanced snapshot data", Failed):

@@ -32,6 +32,7 @@ _CHUNK_BYTES = 1 << 18
         "Put words into the file's name before its extension; any of version, dc, node and status, with commas "
         "between them: the leader's version, the snapshot's datacenter, the agent's name, whether it is the leader.",
     ),
+    arguments=1,
 )
 def save(call: Call) -> None:
     """
@@ -50,7 +51,12 @@ def save(call: Call) -> None:
     """
     file = file_argument(call)
     client = call.client()
-    name = _file_name(client, file, (call.flags["append-filename"] or "").split(","), call.flags["datacenter"])
+    words = (call.flags["append-filename"] or "").split(",")
+    if unknown := [word for word in words if word not in ("", "version", "dc", "node", "status")]:
+        call.print_error(
+            f"Warning: -append-filename ignores {go_quoted(unknown[0])}. It knows version, dc, node and status."
+        )
+    name = _file_name(client, file, words, call.flags["datacenter"])
     unverified = f"{name}.{os.urandom(4).hex()}.unverified"  # another run may save to the same name
     try:
         response = client.call("GET", "/v1/snapshot", error_prefix="Error saving snapshot")
@@ -132,7 +138,7 @@ def _list_field(value: object, key: str) -> list[dict[str, object]]:
     return [item for item in items if isinstance(item, dict)] if isinstance(items, list) else []
 
 
-@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS)
+@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS, arguments=1)
 def restore(call: Call) -> None:
     """
     Usage: txconsul snapshot restore [options] FILE

@@ -51,6 +51,8 @@ def create_ca(call: Call) -> None:
         if os.path.lexists(os.fsencode(name)):
             raise Failed(f"{name} already exists.")
     domains = [*flags["additional-name-constraint"], domain, "localhost"] if flags["name-constraint"] else []
+    if not domains:
+        call.warn_ignored("without -name-constraint", "additional-name-constraint")
     uri = f"spiffe://{flags['cluster-id']}.{domain}".lower() if flags["cluster-id"] else ""
     if flags["days"] < 0:
         raise Failed("-days must not be negative")

@@ -11,7 +11,7 @@ from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.troubleshoot.checks import STATISTICS, check_certificates, check_statistics, check_upstream
 from txconsul.cli.commands.troubleshoot.envoy_config import EnvoyConfig, Message, address_ranges, route_names
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, without_effect
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.host_port import split_address
 from txconsul.net.http.agent_settings import ClientSettings
@@ -24,8 +24,10 @@ _FLAGS = (
         "`address` and port of Envoy's admin interface, or unix:// and a path. Default localhost:19000, then "
         "[::1]:19000, or what ENVOY_ADMIN_ENDPOINT says.",
     ),
-    # Consul accepts these, but no agent is asked.
-    *(flag._replace(usage="Without effect.", hidden=True) for flag in (*CLIENT_FLAGS, *SERVER_FLAGS)),
+    *(
+        without_effect(flag, "this command asks Envoy, not an agent")._replace(hidden=True)
+        for flag in (*CLIENT_FLAGS, *SERVER_FLAGS)
+    ),
 )
 
 

@@ -1,0 +1,1 @@
+`kv export` warns if a key expires, since an export has no expiry times.

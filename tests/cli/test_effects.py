@@ -1,0 +1,218 @@
+"""What commands do in clusters in memory: other datacenters, warnings, and advice that can be followed."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from contextlib import chdir
+from io import BytesIO
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.cli import kv_requests
+from txconsul.cli.api_client import APIClient, APIResponse
+from txconsul.client.mesh.rules import IntentionRules
+from txconsul.connect.spiffe import ServiceID
+from txconsul.testing import MemoryCluster
+
+ROOT = "5b0c9f6e-3d1a-4c57-9a42-7e8d6f1b2c30"
+ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "replication": ROOT}}
+
+
+class Terminal:
+    """Runs commands against an agent in memory."""
+
+    def __init__(self, agent):
+        self._agent = agent
+
+    def connect(self, settings):
+        def exchange(request):
+            response = self._agent.ask(request.method, request.target, request.body or b"", request.headers)
+            return APIResponse(response.status, response.headers, BytesIO(response.body))
+
+        return APIClient(settings, exchange)
+
+    def run(self, line):
+        return invoke(*shlex.split(line), agent=self, environment={"CONSUL_HTTP_TOKEN": ROOT})
+
+    def output(self, line):
+        """Return the output of a command that must succeed without a warning."""
+        outcome = self.run(line)
+        assert (outcome.status, outcome.err) == (0, ""), outcome
+        return outcome.out.decode(errors="replace")
+
+
+@slow
+class OtherDatacenterTests(SynchronousTestCase):
+    """Commands with C{-datacenter=dc2} at a client agent of dc1."""
+
+    def start(self, servers=1):
+        settings = {"primary_datacenter": "dc1", "acl": {**ACL, "enable_token_replication": True}}
+        self.cluster = self.enterContext(MemoryCluster(servers, 1, datacenters=("dc1", "dc2"), configuration=settings))
+        self.cluster.advance(20)
+        self.terminal = Terminal(self.cluster["client1"])
+
+    def token(self, line):
+        return json.loads(self.terminal.output(f"acl token {line} -format=json"))
+
+    def descriptions(self, token):
+        """Return a token's description in each datacenter in which it is valid."""
+        self.cluster.advance(1)
+        headers = {"X-Consul-Token": token["SecretID"]}
+        responses = {
+            dc: self.cluster.leader(dc).ask("GET", "/v1/acl/token/self", b"", headers) for dc in ("dc1", "dc2")
+        }
+        return {dc: response.json()["Description"] for dc, response in responses.items() if response.status == 200}
+
+    def test_localToken(self):
+        """A local token is created, changed, cloned and deleted in the named datacenter, by the start of its ID."""
+        self.start()
+        token = self.token("create -datacenter=dc2 -local -description=a -service-identity=web")
+        self.assertEqual(self.descriptions(token), {"dc2": "a"})
+        flags = f"-datacenter=dc2 -accessor-id={token['AccessorID'][:8]}"
+        self.token(f"update {flags} -description=b")
+        self.assertEqual(self.descriptions(token), {"dc2": "b"})
+        self.assertEqual(self.descriptions(self.token(f"clone {flags} -description=c")), {"dc2": "c"})
+        self.terminal.output(f"acl token delete {flags}")
+        self.assertEqual(self.descriptions(token), {})
+
+    def test_misplacedToken(self):
+        """A local token that an earlier release has put into the agent's datacenter is deleted by the same line."""
+        self.start()
+        for length in (36, 8):
+            token = self.token("create -local -service-identity=web")
+            self.terminal.output(f"acl token delete -datacenter=dc2 -accessor-id={token['AccessorID'][:length]}")
+            self.assertEqual(self.descriptions(token), {})
+
+    def test_shortPrefix(self):
+        """A short prefix that the named datacenter lacks deletes no local token of the agent's datacenter."""
+        self.start()
+        token = self.token("create -local -description=a -service-identity=web")
+        outcome = self.terminal.run(f"acl token delete -datacenter=dc2 -accessor-id={token['AccessorID'][:7]}")
+        self.assertEqual((outcome.status, self.descriptions(token)), (1, {"dc1": "a"}))
+
+    def test_globalToken(self):
+        """A global token is found and deleted while the named datacenter is down."""
+        self.start()
+        token = self.token("create -datacenter=dc2 -description=a -service-identity=web")
+        self.assertEqual(self.descriptions(token), {"dc1": "a", "dc2": "a"})
+        self.cluster["dc2-server1"].kill()
+        self.terminal.output(f"acl token delete -datacenter=dc2 -accessor-id={token['AccessorID'][:6]}")
+        self.assertNotIn(token["AccessorID"], self.terminal.output("acl token list"))
+
+    def test_transferLeader(self):
+        """Only the named datacenter gets another leader."""
+        self.start(servers=2)
+        first, second = self.cluster.leader("dc1"), self.cluster.leader("dc2")
+        self.terminal.output("operator raft transfer-leader -datacenter=dc2")
+        self.cluster.advance(5)
+        self.assertIs(self.cluster.leader("dc1"), first)
+        self.assertNotIn(self.cluster.leader("dc2"), (second, None))
+
+    def test_usage(self):
+        """The counts are those of the named datacenter."""
+        self.start()
+        text = self.terminal.output("operator usage instances -datacenter=dc2")
+        self.assertEqual(("dc1" in text, "dc2" in text), (False, True))
+
+
+class OneServerTests(SynchronousTestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(MemoryCluster(configuration={"acl": ACL}))
+        self.terminal = Terminal(self.cluster["server1"])
+
+    def test_initialManagementToken(self):
+        """The deletion of the initial management token names the setting that brings it back."""
+        id = json.loads(self.terminal.output("acl token read -self -format=json"))["AccessorID"]
+        other = json.loads(self.terminal.output("acl token create -policy-name=global-management -format=json"))
+        outcome = self.terminal.run(f"acl token delete -accessor-id={id} -token={other['SecretID']}")
+        self.assertEqual(outcome.status, 0)
+        self.assertRegex(outcome.err, "^Warning: .*acl.tokens.initial_management")
+
+    def test_exportOfExpiringKey(self):
+        """An export warns of a key that expires, also on a later page, and has the same output as without expiry."""
+        self.patch(kv_requests, "_PAGE_KEYS", 1)
+        for line in ("a/\udcff 1", "a/\udcff\udcff 2", "-ttl=1h b 3"):
+            self.terminal.output(f"kv put {line}")
+        plain = self.terminal.output("kv export a/")
+        self.terminal.output("kv put -ttl=1h a/\udcff\udcff 2")
+        outcome = self.terminal.run("kv export a/")
+        self.assertEqual((outcome.status, outcome.out.decode()), (0, plain))
+        self.assertIn("at least one exported key expires", outcome.err)
+
+    def write_entry(self):
+        entry = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "deny"}]}
+        self.cluster["server1"].ask("PUT", "/v1/config", entry, {"X-Consul-Token": ROOT})
+
+    def test_intentionOfConfigEntry(self):
+        """If a config entry has written a destination, the error of C{intention create} has steps that work."""
+        self.write_entry()
+        Path(directory := self.mktemp()).mkdir()
+        self.enterContext(chdir(directory))
+        for line in ("shop db", "-replace web db"):
+            *_, read, write = self.terminal.run(f"intention create {line}").err.splitlines()
+            read, _, file = read.strip().removeprefix("txconsul ").partition(" > ")
+            Path(file).write_text(self.terminal.output(read).replace('"deny"', '"allow"'))
+            self.terminal.output(write.strip().removeprefix("txconsul "))
+        self.assertEqual(self.terminal.output("intention check web db"), "Allowed\n")
+
+    def test_adviceOfDenial(self):
+        """A service of the mesh advises C{intention create} only while that works."""
+
+        def advice():
+            target = "/v1/connect/intentions/match?by=destination&name=db"
+            intentions = self.cluster["server1"].ask("GET", target, b"", {"X-Consul-Token": ROOT}).json()["db"]
+            return IntentionRules("db", intentions, False).explain(
+                ServiceID(host="a.consul", datacenter="dc1", service="shop")
+            )
+
+        self.terminal.output("intention create -deny web db")
+        self.assertIn("run: txconsul intention create shop db", advice())
+        self.write_entry()
+        self.assertIn("txconsul config write", advice())
+
+
+class UnknownExpiryTests(SynchronousTestCase):
+    """C{kv export} at an agent that does not list expiry times."""
+
+    def export(self, status):
+        answers = {
+            "GET /v1/kv/?recurse=": answer("[]"),
+            "GET /v1/txconsul/kv?limit=1000&prefix=": answer(status=status),
+        }
+        return invoke("kv", "export", agent=FakeAgent(answers))
+
+    def test_consul(self):
+        """An agent of Consul causes no warning."""
+        self.assertEqual(self.export(404).err, "")
+
+    def test_error(self):
+        """Another error causes a warning, and the export succeeds."""
+        outcome = self.export(500)
+        self.assertEqual((outcome.status, "not known whether" in outcome.err), (0, True))
+
+
+@slow
+class LostServerTests(SynchronousTestCase):
+    def test_restart(self):
+        """With ACLs, no token allows C{force-leave} before a bootstrap. The restart that the log advises works."""
+        cluster = self.enterContext(MemoryCluster(2, 1, configuration={"acl": ACL}))
+        cluster.advance(20)
+        cluster["server1"].kill()
+        cluster.advance(60)
+        first, second, third = cluster.add(), cluster.add(), cluster.add()
+        for server in (first, second, third):
+            server.configuration |= {"bootstrap_expect": 3, "retry_join": ["client1"]}
+        first.start()
+        cluster.advance(5)
+        cluster["server2"].kill()
+        second.start()
+        third.start()
+        cluster.advance(60)
+        self.assertEqual((cluster.leader(), Terminal(first).run("force-leave server2").status), (None, 1))
+        cluster.result(first.stop())
+        first.start()
+        cluster.until(cluster.leader)
