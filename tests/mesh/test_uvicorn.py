@@ -73,7 +73,7 @@ class RequestTests(UvicornTestCase):
         caller = self.caller(cluster)
         self.check_requests(caller, address)
         self.assertEqual(self.caller(cluster, "other").request(address, "GET /v1/items").status, 403)
-        process.wait_for("txconsul intention create other web")
+        process.wait_for("allow for the source other in the service-intentions entry web")
         self.check_websockets(caller, address)
         self.assertNotIn("Traceback", process.output)
 
