@@ -41,12 +41,14 @@ class ClientTestCase(SynchronousTestCase):
     A cluster, and one program.
 
     @cvar servers: their number.
+    @cvar configuration: of all agents.
     """
 
     servers = 1
+    configuration: dict[str, Any] = {}
 
     def setUp(self) -> None:
-        self.cluster = MemoryCluster(servers=self.servers).start()
+        self.cluster = MemoryCluster(servers=self.servers, configuration=self.configuration).start()
         self.addCleanup(self.cluster.stop)
         self.program = Program(self.cluster, "program")
         self.client = self.program.client

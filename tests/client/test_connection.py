@@ -98,6 +98,8 @@ class ServerFailoverTests(ClientTestCase):
     """A program that knows three servers, of which the first is the leader."""
 
     servers = 3
+    # A query without a leader must outlast the longest election, whatever the seed.
+    configuration = {"performance": {"rpc_hold_timeout": "20s"}}
 
     def setUp(self) -> None:
         super().setUp()
