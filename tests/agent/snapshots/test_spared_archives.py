@@ -164,15 +164,17 @@ class RestoreTests(SynchronousTestCase):
             cluster.leader().ask("PUT", "/v1/kv/key", value)
             return cluster.leader().ask("GET", "/v1/snapshot").body
 
-    def found(self, servers=1):
+    def found(self, servers=1, *, secure=False):
         destinations = {"local_storage": [{"path": str(path)} for path in self.paths]}
         settings = {"snapshot": {"interval": "24h", "retain": 1}, "backup_destinations": destinations}
-        self.cluster = MemoryCluster(servers, configuration={"snapshot_agent": settings, **QUIET}).start()
+        configuration = {"snapshot_agent": settings, **({} if secure else QUIET)}
+        self.cluster = MemoryCluster(servers, configuration=configuration, secure=secure).start()
+        self.headers = {"X-Consul-Token": self.cluster.management_token} if secure else {}
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(2)
 
     def restore(self, archive):
-        self.assertEqual(self.cluster.leader().ask("PUT", "/v1/snapshot", archive).status, 200)
+        self.assertEqual(self.cluster.leader().ask("PUT", "/v1/snapshot", archive, self.headers).status, 200)
         self.cluster.advance(2)
 
     def contents(self):
@@ -188,6 +190,13 @@ class RestoreTests(SynchronousTestCase):
     def test_atOnce(self):
         """An archive of the restored state is taken at once, and replaces the others."""
         self.found()
+        self.restore(self.archive)
+        self.assertEqual(self.contents(), [["restored"], ["restored"]])
+
+    @slow
+    def test_secured(self):
+        """The same holds in a secured cluster, which rewrites the snapshot."""
+        self.found(secure=True)
         self.restore(self.archive)
         self.assertEqual(self.contents(), [["restored"], ["restored"]])
 

@@ -135,7 +135,7 @@ class LeaderDuties(ReportingMultiService):
             # Together, so that a repetition keeps the order: a state with Autopilot's settings no longer counts as new.
             self._first_writes(
                 "origin and Autopilot",
-                lambda: chain(
+                lambda: chain[FirstWrite[Any]](
                     origin(store, datacenter, environment.new_id, takes_snapshots=settings.takes_snapshots),
                     autopilot_settings(store, datacenter, settings.autopilot),
                 ),
