@@ -55,6 +55,14 @@ class TimeoutTests(SynchronousTestCase):
         self.assertEqual(found(generated(gateway)[LISTENER], "idle_timeout"), ["7200s"])
         self.assertFalse(configuration(gateway).missing)
 
+    def test_hourAtGateway(self) -> None:
+        """An hour gives a gateway Envoy's default without a warning, which a shorter timeout gets."""
+        for milliseconds, is_named in ((3_600_000, False), (3_599_000, True)):
+            config = ConnectProxyConfig(config={"local_idle_timeout_ms": milliseconds})
+            gateway = MeshGateway(proxy=proxy_of(NodeService(kind="mesh-gateway", service="way", port=1, proxy=config)))
+            timeouts = found(generated(gateway)[LISTENER], "idle_timeout")
+            self.assertEqual((timeouts, bool(configuration(gateway).missing)), ([], is_named))
+
     def test_resolvers(self) -> None:
         """A route's own timeout comes first. Splits with requests share the longest."""
         routes = [{"Destination": {"Service": "b", **own}} for own in ({"RequestTimeout": "1s"}, {})]

@@ -29,6 +29,8 @@ T = TypeVar("T")
 HostPort = tuple[str, int]
 
 _MILLISECOND = 10**6
+#: Envoy's default for TCP connections.
+_ENVOY_IDLE_TIMEOUT = 3600 * SECOND
 #: The keys with JSON for the bootstrap configuration.
 BOOTSTRAP_JSON = (
     *("envoy_bootstrap_json_tpl", "envoy_extra_static_clusters_json", "envoy_extra_static_listeners_json"),
@@ -100,7 +102,7 @@ class ProxySettings(NamedTuple):
     def long_idle_timeout(self) -> int | None:
         """Return the idle timeout if it exceeds Envoy's hour, after which any proxy on the way ends a connection."""
         timeout = self.local_idle_timeout
-        return None if timeout is None or 0 < timeout <= 3600 * SECOND else timeout
+        return None if timeout is None or 0 < timeout <= _ENVOY_IDLE_TIMEOUT else timeout
 
 
 class UpstreamSettings(NamedTuple):
@@ -121,6 +123,11 @@ class UpstreamSettings(NamedTuple):
     cluster_json: object
     problems: list[str]
     unused: list[str]
+
+    @property
+    def has_limits(self) -> bool:
+        """Whether it has limits or a passive health check."""
+        return bool(self.limits or self.ejection_counts or self.ejection_times)
 
 
 def by_lower_name(arguments: Mapping[str, object] | None) -> dict[str, object]:
@@ -155,12 +162,13 @@ def proxy_settings(config: Mapping[str, object] | None) -> ProxySettings:
 
 def unused_timeouts(config: ProxySettings, kind: str) -> list[str]:
     """The names of the timeouts that are set, but only apply to other kinds of proxies."""
-    names = {}
+    names: dict[str, int | None] = {}
     if kind != "connect-proxy":
         names = {
             "local_connect_timeout_ms": config.local_connect_timeout,
             "local_request_timeout_ms": config.local_request_timeout,
-            "local_idle_timeout_ms": None if config.long_idle_timeout else config.local_idle_timeout,
+            # An hour is how a gateway's registration undoes a longer timeout of proxy-defaults.
+            "local_idle_timeout_ms": 0 < (config.local_idle_timeout or 0) < _ENVOY_IDLE_TIMEOUT,
             "handshake_timeout_ms": config.handshake_timeout,
         }
     if kind not in ("mesh-gateway", "terminating-gateway"):

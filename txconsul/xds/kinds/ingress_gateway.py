@@ -67,10 +67,22 @@ class IngressGateway(ConfigSnapshot, frozen=True):
         add_roots(out, self.proxy.roots)
         hosts = [*dict.fromkeys(host for host, _ in gateway_addresses(out, self.proxy).values())]
         shared = yield from settings_by_cluster(upstream for port in self.ports for _, upstream in port.services)
+        limited = {
+            service.name: (port.listener.port, upstream.settings)
+            for port in self.ports
+            for service, upstream in port.services
+            if upstream.settings.has_limits
+        }
         for port in self.ports:
             name = f"port {port.listener.port}"
             for service, upstream in port.services:
                 yield
+                last_port, settings = limited.get(service.name, (0, upstream.settings))
+                if settings != upstream.settings:
+                    out.missing(
+                        f"service {service.name} at {name} gets the limits and the passive health check of port "
+                        f"{last_port}, since its ports share their connections"
+                    )
                 upstream = with_shared_settings(upstream, shared)
                 yield from out.part_in_steps(add_upstream_clusters, f"service {service.name} at {name}", upstream)
             services = [(service, upstream.routing) for service, upstream in port.services]
