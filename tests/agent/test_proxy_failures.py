@@ -58,7 +58,7 @@ class FailedQueryTests(MeshTestCase):
         self.assertEqual([*envoy.has[LISTENER]], [PUBLIC, "db:127.0.0.1:9000"])
         self.cluster.advance(30)
         self.deny("shop")
-        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertEqual(named_sources(envoy), ["shop"])
         self.assertEqual(self.logged("the instances of db in dc2"), 1)
 
     @slow
@@ -74,7 +74,7 @@ class FailedQueryTests(MeshTestCase):
         self.cluster.result(self.cluster["dc2-server1"].stop())
         self.cluster.advance(200)
         self.deny("shop")
-        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertEqual(named_sources(envoy), ["shop"])
         self.assertIn(self.cluster["dc2-server1"].address, str(envoy.has[ENDPOINT]))
         self.assertEqual(self.logged("the instances of db in dc2"), 1)
 
@@ -86,7 +86,7 @@ class FailedQueryTests(MeshTestCase):
         envoy, _ = self.connect()
         self.deny("shop")
         self.assertEqual([*envoy.has[LISTENER]], [PUBLIC, "api:127.0.0.1:9001"])
-        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertEqual(named_sources(envoy), ["shop"])
         self.broken.clear()
         self.cluster.advance(6)
         self.assertIn("db:127.0.0.1:9000", envoy.has[LISTENER])
@@ -192,7 +192,7 @@ class FailedQueryTests(MeshTestCase):
         envoy, _ = self.connect()
         self.ask("PUT", "agent/service/deregister/web")
         self.deny("shop")
-        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertEqual(named_sources(envoy), ["shop"])
 
 
 class SliceTests(MeshTestCase):
@@ -213,7 +213,7 @@ class SliceTests(MeshTestCase):
             self.cluster.advance(tenths / 10)
             self.deny("second")
             self.cluster.advance(2)
-            self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["second"])
+            self.assertEqual(named_sources(envoy), ["second"])
         (assignment,) = envoy.has[ENDPOINT].values()
         self.assertEqual([len(group["lb_endpoints"]) for group in assignment["endpoints"]], [5])
 
@@ -232,7 +232,7 @@ class InvalidValueTests(MeshTestCase):
         envoy, _ = self.connect()
         self.deny("shop")
         self.deny("bär")
-        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["b%C3%A4r"])  # as in its certificate
+        self.assertEqual(named_sources(envoy), ["b%C3%A4r"])  # as in its certificate
         self.assertEqual(self.logged("local_request_timeout_ms is ignored"), 1)
 
     def test_restriction(self) -> None:
@@ -265,8 +265,8 @@ class InvalidValueTests(MeshTestCase):
         envoy, _ = self.connect()
         self.ask("PUT", "connect/intentions/exact?source=shop&destination=web", {"Action": "deny"})
         self.cluster.advance(1)
-        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["bad", "shop"])
-        self.assertIn("/admin.*", str(rules_of(envoy.has[LISTENER][PUBLIC])))
+        self.assertEqual(named_sources(envoy), ["bad", "shop"])
+        self.assertIn("/admin.*", str(rules_of(envoy)))
         self.assertNotIn(LOOKAHEAD, str(envoy.has))
         self.assertEqual(len(envoy.has[ROUTE]["db"]["virtual_hosts"][0]["routes"]), 2)
         self.assertEqual((self.logged("bad => web denies everything"), self.logged("Route[0] is left out")), (1, 1))
@@ -394,7 +394,7 @@ class DefaultPolicyTests(MeshTestCase):
             client = {"Target": "db", "ClientCertURI": "spiffe://x.consul/ns/default/dc/dc1/svc/web"}
             (upstream,) = self.ask("GET", "internal/ui/service-topology/web?kind=").json()["Upstreams"]
             allowed = [
-                rules_of(envoy.has[LISTENER][PUBLIC]).get("action") == "DENY",  # the action of the exceptions
+                rules_of(envoy).get("action") == "DENY",  # the action of the exceptions
                 self.ask("POST", "agent/connect/authorize", client).json()["Authorized"],
                 self.ask("GET", "connect/intentions/check?source=web&destination=db").json()["Allowed"],
                 upstream["Intention"]["Allowed"],

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from tests.xds.reading import pieces
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, encode_message
 
 #: The dependent resources for each type.
 _WITHIN = {CLUSTER: ENDPOINT, LISTENER: ROUTE}
@@ -14,7 +14,8 @@ _WITHIN = {CLUSTER: ENDPOINT, LISTENER: ROUTE}
 
 class Envoy:
     """
-    An Envoy that accepts everything. A cluster is only accepted with its endpoints and secrets.
+    An Envoy that accepts everything. A cluster is only accepted with its endpoints and secrets. It keeps the
+    rules of old filter chains until L{end_drain}.
 
     @ivar has: its resources by type and name; None for those that must be sent again.
     @ivar received: the types that it received, in order.
@@ -26,7 +27,7 @@ class Envoy:
         @param listeners: the versions that it has from an earlier stream.
         """
         self._say = say
-        self.has: dict[str, dict[str, Any]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)}
+        self.has: dict[str, dict[str, Any]] = {url: {} for url in (CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET)}
         self.received: list[str] = []
         self._nonce = ""
         self._awaited: set[str] = set()
@@ -39,6 +40,12 @@ class Envoy:
         self.has[SECRET] = {name: {"name": "earlier"} for name in names}
         self.say(SECRET, resource_names_subscribe=[*names], initial_resource_versions=dict.fromkeys(names, "old"))
 
+    def end_drain(self) -> None:
+        """Unsubscribe from the rules that only old filter chains name."""
+        away = sorted(self.has[FILTER].keys() - {*rule_names(self.has[LISTENER])})
+        self.has[FILTER] = {name: one for name, one in self.has[FILTER].items() if name not in away}
+        self.say(FILTER, resource_names_unsubscribe=away)
+
     def say(self, url: str, **fields: Any) -> None:
         """Send a request."""
         self._say(encode_message("DeltaDiscoveryRequest", type_url=url, **fields))
@@ -50,10 +57,13 @@ class Envoy:
         if url in _WITHIN:
             self._forget(_WITHIN[url], found, [self.has[url].pop(name) for name in gone])
         self.has[url].update(found)
-        if url == SECRET:
+        if url in (FILTER, SECRET):
             self.has[url] |= {name: None for name in gone if name in self.has[url]}
         if url in _WITHIN:
             self._subscribe_to_secrets()
+        if url == LISTENER and (new := sorted({*rule_names(found)} - self.has[FILTER].keys())):
+            self.has[FILTER] |= dict.fromkeys(new)
+            self.say(FILTER, resource_names_subscribe=new)
         if url == CLUSTER:
             lacking = [name for name in _secrets(found) if self.has[SECRET][name] is None]
             self._nonce, self._awaited = nonce, {*_belonging(found), *lacking}
@@ -84,6 +94,13 @@ class Envoy:
             has.pop(name, None)
         if new or away:
             self.say(within, resource_names_subscribe=new, resource_names_unsubscribe=away)
+
+
+def rule_names(inside: Any) -> list[str]:
+    """Return the names of the HTTP filters whose configuration is a resource, at any depth."""
+    if isinstance(inside, dict):
+        return [inside["name"]] if "config_discovery" in inside else rule_names([*inside.values()])
+    return [name for value in inside for name in rule_names(value)] if isinstance(inside, list) else []
 
 
 def _secrets(inside: Any) -> list[str]:

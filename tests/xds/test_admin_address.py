@@ -76,7 +76,7 @@ class ClusterTests(SynchronousTestCase):
                 service=self.service,
                 destination=destination,
             )
-            gateway = TerminatingGateway(proxy=self.proxy("terminating-gateway"), linked=[linked])
+            gateway = TerminatingGateway(proxy=self.proxy("terminating-gateway"), linked={self.service.name: linked})
             self.assertEqual(targets(gateway), ["10.0.0.1"])
             self.assertIn("db.example:19005 may lead to Envoy's admin interface", configuration(gateway).problems[1])
 

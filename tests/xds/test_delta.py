@@ -13,7 +13,7 @@ from tests.xds.reading import pieces, versions
 from txconsul.errors import BadRequest
 from txconsul.xds.builders.clusters import aggregate
 from txconsul.xds.delta import NAMES_MAX, NODE_BYTES_MAX, Deltas, read_request
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message, typed
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, encode_message, typed
 from txconsul.xds.resource import Resource, Resources, encode_resource
 
 
@@ -346,7 +346,7 @@ class DeltasTests(SynchronousTestCase):
         there = configuration(clusters, listeners)
         self.assertEqual(envoy.has, in_full(there))
         self.assertEqual(
-            {url: {*some} for url, some in envoy.has.items() if url != SECRET},
+            {url: {*some} for url, some in envoy.has.items() if url not in (FILTER, SECRET)},
             {url: {*some} for url, some in there.items()},
         )
 

@@ -26,7 +26,8 @@ from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream
 from txconsul.records.base import DURATION_INPUT, DURATION_TEXT
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.rate_limits import LIMIT_KINDS
-from txconsul.xds.builders import filters
+from txconsul.xds.builders import filters, inbound
+from txconsul.xds.envoy_protobuf import FILTER, LISTENER, delimited
 from txconsul.xds.output import ProxyResources
 
 #: The kinds that nobody may write, with the errors.
@@ -80,6 +81,14 @@ def is_named(name: str, lines: Iterable[str]) -> bool:
     return any(re.search(rf"\b{name}\b", line.replace("_", ""), re.IGNORECASE) for line in lines)
 
 
+def current_resources(configuration: ProxyResources) -> object:
+    """Return the resources without the rules of old filter chains, which depend on the earlier entries."""
+    resources = configuration.resources
+    listeners = b"".join(listener.data for listener in resources[LISTENER].values())
+    rules = {name: one for name, one in resources[FILTER].items() if delimited(1, name.encode()) in listeners}
+    return {**resources, FILTER: rules}
+
+
 @slow
 class EntryFieldTests(MeshTestCase):
     """One test for each kind of entry."""
@@ -114,7 +123,7 @@ class EntryFieldTests(MeshTestCase):
         if not refusal:
             self.ask("DELETE", "config/service-defaults/unused")
         configurations = self.configurations.values()
-        results = [one.resources for one in configurations], self.ask("GET", "exported-services").text, refusal
+        results = [*map(current_resources, configurations)], self.ask("GET", "exported-services").text, refusal
         self.assertEqual([one.faults for one in configurations if one.faults], [])
         return Outcome(
             results=results, missing=frozenset(line for one in configurations for line in one.missing + one.problems)
@@ -178,8 +187,9 @@ class EntryFieldTests(MeshTestCase):
 
     def test_findsIgnoredField(self) -> None:
         """The search finds a field that is valid, stored and passed on, but lost in the last step."""
-        convert = filters._normalization_fields
-        self.patch(filters, "_normalization_fields", lambda rules: convert(replace(rules, merge_slashes=False)))
+        convert = filters.normalization_fields
+        for module in (filters, inbound):
+            self.patch(module, "normalization_fields", lambda rules: convert(replace(rules, merge_slashes=False)))
         ignored = self.ignored_fields("mesh", "HTTP.*")
         self.assertEqual(ignored, {"HTTP.Incoming.RequestNormalization.MergeSlashes"})
 

@@ -25,6 +25,8 @@ from txconsul.xds.kinds.sidecar import Sidecar
 from txconsul.xds.kinds.transparent_proxy import Outbound
 
 PUBLIC, UPSTREAM = "public_listener:0.0.0.0:20000", "db:127.0.0.1:9000"
+#: The HTTP filters of a sidecar's intentions.
+INTENTIONS = ["intentions", "later_denies", "rbac", "dot_segments"]
 LOCAL = {"Target": {"URI": "127.0.0.1:9191"}}
 TCP = {"name": "tcp", "typed_config": {"@type": URLS["TcpProxy"], "stat_prefix": "own", "cluster": "local_app"}}
 ADDRESS = {"socket_address": {"address": "127.0.0.1", "port_value": 1}}
@@ -42,9 +44,9 @@ def sidecar(*extensions: EnvoyExtension, protocol: str = "http", **proxy: Any) -
 
 
 def filter_names(chain: Any) -> list[str]:
-    """The last words of the names of a chain's HTTP filters, or else of its network filters."""
+    """Return the short names of a chain's HTTP filters, or else of its network filters."""
     filters = found(chain, "http_filters") or [chain.get("filters", [])]
-    return [one["name"].rpartition(".")[2] for one in filters[0]]
+    return [one["name"].partition("~")[0].rpartition(".")[2] for one in filters[0]]
 
 
 def patch(kind: str, path: str, value: object = None, direction: str = "outbound", *services: str) -> dict[str, Any]:
@@ -107,8 +109,8 @@ class FilterTests(SynchronousTestCase):
         self.assertEqual(filter_names(chain), ["ext_authz", "tcp_proxy"])
 
     def test_positions(self) -> None:
-        """A filter goes where C{InsertOptions} say, but never after the router."""
-        for location, at in (("", 2), ("First", 0), ("Last", 2), ("BeforeFirstMatch", 0), ("AfterLastMatch", 1)):
+        """A filter goes where C{InsertOptions} say, but never after the router, or between the intentions' filters."""
+        for location, at in (("", 5), ("First", 0), ("Last", 5), ("BeforeFirstMatch", 0), ("AfterLastMatch", 3)):
             options = {"Location": location, "FilterName": "envoy.filters.http.rbac"}
             one = extension("ext-authz", Config={"GrpcService": LOCAL}, InsertOptions=options)
             self.assertEqual(filter_names(generated(sidecar(one))[LISTENER][PUBLIC]).index("ext_authz"), at)
@@ -281,8 +283,9 @@ class OwnJSONTests(SynchronousTestCase):
         config = {"protocol": "http", "Envoy_Public_Listener_JSON": text}
         listener = generated(known(config=config, envoy_extensions=(script,)))[LISTENER]["own"]
         chains = [*listener["filter_chains"], listener["default_filter_chain"]]
-        self.assertEqual([*map(filter_names, chains)], [["rbac", "lua", "router"], ["rbac", "tcp"], ["rbac", "tcp"]])
-        self.assertEqual(filter_names(found(listener, "upgrade_configs")[0][0]), ["rbac", "lua", "router"])
+        http = [*INTENTIONS, "lua", "router"]
+        self.assertEqual([*map(filter_names, chains)], [http, ["rbac", "tcp"], ["rbac", "tcp"]])
+        self.assertEqual(filter_names(found(listener, "upgrade_configs")[0][0]), http)
         self.assertEqual(found(chains, "require_client_certificate"), [True] * 3)
         self.assertEqual(found(chains, "normalize_path"), [True])
 
@@ -311,7 +314,7 @@ class OwnJSONTests(SynchronousTestCase):
             snapshot = replace(known(config={"protocol": "http", "envoy_public_listener_json": text}), peers=[peer])
             listeners = generated(snapshot)[LISTENER]
             self.assertEqual(found(listeners, "forward_client_cert_details"), [mode])
-            self.assertEqual(filter_names(listeners), ["rbac", "header_mutation"] if is_removed else ["rbac"])
+            self.assertEqual(filter_names(listeners), [*INTENTIONS, "header_mutation"] if is_removed else INTENTIONS)
             self.assertEqual("SANITIZE_SET" in str(configuration(snapshot).problems), given == "SANITIZE_SET")
 
     def test_replacedSettings(self) -> None:

@@ -58,6 +58,19 @@ class IngressTests(SynchronousTestCase):
         there = generated(self.gateway(IngressPort(listener=listener, services=((IngressService(), reached),))))
         self.assertEqual(([*there[CLUSTER]], [*there[LISTENER]]), ([DB], ["db:10.0.0.9:8081"]))
 
+    def test_limitsAtTwoPorts(self) -> None:
+        """The log names a port of a service whose limits do not apply, but not one with the same limits."""
+        for first, expected in ((5, []), (4, ["service db at port 1 gets the limits"])):
+            ports = [
+                IngressPort(
+                    listener=IngressListener(port=port, protocol="tcp"),
+                    services=[(IngressService(name="db"), reach(compiled("db"), config={"limits": limits}))],
+                )
+                for port, limits in ((1, {"max_connections": first}), (2, {"max_connections": 5}))
+            ]
+            lines = configuration(self.gateway(*ports)).missing
+            self.assertEqual([line.partition(" and the")[0] for line in lines], expected)
+
     def test_names(self) -> None:
         """Services with HTTP share a port: the host name selects one, with or without the port."""
         api, two = (reach(compiled(name, HTTP)) for name in ("api", "two"))
@@ -111,7 +124,7 @@ class TerminatingTests(SynchronousTestCase):
             ),
         )
         service = NodeService(kind="terminating-gateway", service="out", address="10.0.0.9", port=8889)
-        snapshot = TerminatingGateway(proxy=proxy_of(service), linked=(linked,))
+        snapshot = TerminatingGateway(proxy=proxy_of(service), linked={"ext": linked})
         self.assertIn("service ext: extension builtin/lua is not supported", configuration(snapshot).missing[0])
         return generated(snapshot)
 

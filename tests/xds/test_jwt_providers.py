@@ -16,7 +16,7 @@ from txconsul.records.config_entry.intentions import (
     IntentionJWTRequirement,
 )
 from txconsul.records.mesh.intentions import Intention
-from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
+from txconsul.xds.envoy_protobuf import CLUSTER, FILTER, LISTENER
 from txconsul.xds.kinds.sidecar import Sidecar
 
 
@@ -72,14 +72,14 @@ class ProviderTests(SynchronousTestCase):
             (remote(jwks_cluster=plugin), "CaCertificateProviderInstance"),
             (replace(remote(), forwarding=records.JWTForwardingConfig(header_name="a\n")), "line break"),
         ):
-            listeners = generated(sidecar(entry))[LISTENER]
-            self.assertEqual((found(listeners, "providers"), found(listeners, "not_id")), ([], [{"any": True}]))
+            there = generated(sidecar(entry))
+            self.assertEqual((found(there, "providers"), found(there[FILTER], "not_id")), ([], [{"any": True}]))
             self.assertIn(reason, configuration(sidecar(entry)).problems[0])
 
     def test_invalidClaim(self) -> None:
         """An empty key, which Envoy would reject, denies the source."""
         snapshot = sidecar(remote(), IntentionJWTClaimVerification(path=("",), value="x"))
-        self.assertEqual(found(generated(snapshot)[LISTENER], "principals"), [])
+        self.assertEqual(found(generated(snapshot)[FILTER], "principals"), [])
         self.assertIn("denies everything: VerifyClaims", configuration(snapshot).problems[0])
 
     def test_forgedClaims(self) -> None:

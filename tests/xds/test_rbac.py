@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from itertools import product
-from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.xds.rbac_evaluation import TRUST, Request, lets_in, shakes_hands
 from txconsul.connect.spiffe import ServiceID
 from txconsul.records.config_entry.intentions import (
     IntentionHTTPHeaderPermission,
@@ -21,76 +20,12 @@ from txconsul.records.config_entry.intentions import (
 )
 from txconsul.records.mesh.intentions import ANY, Intention
 from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids, allows_any
-from txconsul.xds.builders.rbac import rbac_rules
+from txconsul.xds.builders.rbac import rbac_rules, without_requirements
 from txconsul.xds.envoy_protobuf import encode_message
 
-TRUST = "1.consul"
 NAMES = ("web", "we.b", "db")
 #: The usable JWT providers.
 ISSUERS = {"one": "same", "two": "same"}
-#: Headers, and as C{token} the provider that has verified one.
-Request = dict[str, str]
-
-
-# ---- Envoy's evaluation, by its documentation ----
-
-
-def lets_in(found: dict[str, Any], source: str, request: Request) -> bool:
-    """Return whether a request is allowed. @param source: a SPIFFE ID, or the name of a service."""
-    uri = source if source.startswith("spiffe:") else str(ServiceID(TRUST, "dc2", source))
-    matches = any(
-        any(_permitted(one, request) for one in policy["permissions"])
-        and any(_is(one, uri, request) for one in policy["principals"])
-        for policy in found["policies"].values()
-    )
-    return matches is (found["action"] == "ALLOW")
-
-
-def shakes_hands(ids: list[Any] | None, uri: str) -> bool:
-    """Return whether a certificate is accepted."""
-    return not ids or any(_matches(matcher, uri) for matcher in ids)
-
-
-def _is(principal: dict[str, Any], uri: str, request: Request) -> bool:
-    ((kind, value),) = principal.items()
-    if kind == "and_ids":
-        return all(_is(one, uri, request) for one in value["ids"])
-    if kind == "or_ids":
-        return any(_is(one, uri, request) for one in value["ids"])
-    if kind in ("any", "metadata", "header"):
-        return _permitted(principal, request)
-    if kind == "not_id":
-        return not _is(value, uri, request)
-    return _matches(value["principal_name"], uri)
-
-
-def _permitted(permission: dict[str, Any], request: Request) -> bool:
-    ((kind, value),) = permission.items()
-    if kind == "and_rules":
-        return all(_permitted(one, request) for one in value["rules"])
-    if kind == "or_rules":
-        return any(_permitted(one, request) for one in value["rules"])
-    if kind == "metadata":
-        return bool(value["path"][0]["key"] == f"jwt_payload_{request.get('token')}")
-    if kind == "not_rule":
-        return not _permitted(value, request)
-    if kind == "url_path":
-        return _matches(value["path"], request[":path"])
-    if kind == "header":
-        there = request.get(value["name"])
-        if there is None:
-            return bool(value.get("invert_match") and value.get("present_match"))
-        is_meant = bool(value.get("present_match")) or _matches(value["string_match"], there)
-        return is_meant is not value.get("invert_match", False)
-    return bool(value)
-
-
-def _matches(matcher: dict[str, Any], text: str) -> bool:
-    if "safe_regex" in matcher:
-        return re.fullmatch(matcher["safe_regex"]["regex"], text) is not None
-    if "prefix" in matcher:
-        return text.startswith(matcher["prefix"])
-    return bool(text == matcher["exact"])
 
 
 # ---- the evaluation of intentions, by Consul's documentation ----
@@ -180,6 +115,15 @@ class RulesTests(SynchronousTestCase):
             for request in REQUESTS:
                 expected = is_allowed(intentions, source, request, default)
                 self.assertEqual(lets_in(found, source, request), expected, (source, request, found))
+
+    @given(INTENTIONS, st.booleans(), st.booleans())
+    def test_withoutRequirements(self, intentions: list[Intention], default: bool, keeps_permissions: bool) -> None:
+        """Rules without requirements allow, even without a token, each request that the intentions allow."""
+        relaxed = [without_requirements(one, keeps_permissions=keeps_permissions) for one in intentions]
+        found = rbac_rules(relaxed, TRUST, default_allow=default, is_http=True)
+        for source, request in product((*NAMES, "other"), REQUESTS):
+            if is_allowed(intentions, source, request, default):
+                self.assertTrue(lets_in(found, source, {**request, "token": ""}), (source, request, found))
 
     @given(INTENTIONS, st.booleans())
     def test_bytes(self, intentions: list[Intention], default: bool) -> None:

@@ -81,10 +81,9 @@ class ResourcesTests(SynchronousTestCase):
             "filter_chains"
         ]
         (only,) = chain["filters"]
-        first, metadata, last = only["typed_config"]["http_filters"]
+        *_, first, _, metadata, last = only["typed_config"]["http_filters"]
         self.assertEqual(found(metadata, "key"), ["trust-domain", "partition", "namespace", "datacenter", "service"])
         self.assertEqual((first["name"], last["name"]), ("envoy.filters.http.rbac", "envoy.filters.http.router"))
-        self.assertNotIn("policies", first["typed_config"]["rules"])
         self.assertTrue(only["typed_config"]["normalize_path"])
 
     def test_grpc(self) -> None:
@@ -92,8 +91,9 @@ class ResourcesTests(SynchronousTestCase):
         there = generated(known(reach(compiled("api", HTTP, setting=HERE._replace(protocol="grpc"))), config=GRPC))
         limit, served = there[LISTENER]["public_listener:0.0.0.0:20000"]["filter_chains"][0]["filters"]
         self.assertEqual(limit["typed_config"]["max_connections"], 5)
-        names = ["grpc_stats", "grpc_http1_bridge", "rbac", "router"]
-        self.assertEqual([one["name"].rpartition(".")[2] for one in served["typed_config"]["http_filters"]], names)
+        names = ["grpc_stats", "grpc_http1_bridge", "intentions", "later_denies", "rbac", "dot_segments", "router"]
+        filters = served["typed_config"]["http_filters"]
+        self.assertEqual([one["name"].rpartition(".")[2].partition("~")[0] for one in filters], names)
         (out,) = there[LISTENER]["api:127.0.0.1:9000"]["filter_chains"][0]["filters"]
         self.assertEqual(len(out["typed_config"]["http_filters"]), 3)
 
@@ -313,9 +313,10 @@ class ResourcesTests(SynchronousTestCase):
         there = generated(inputs)
         self.assertEqual(found(there[LISTENER], "connection_balance_config"), [{"exact_balance": {}}] * 2)
         self.assertEqual(found(there[LISTENER], "max_request_headers_kb"), [96, 96])
-        self.assertEqual(found(there, "initial_fetch_timeout"), ["1.500000000s"] * 2)
+        sources = [*found(there, "eds_config"), *found(there, "rds")]  # not that of the intentions, which has no limit
+        self.assertEqual(found(sources, "initial_fetch_timeout"), ["1.500000000s"] * 2)
         self.assertTrue(there[ROUTE]["db"]["validate_clusters"])
-        self.assertEqual(configuration(inputs)[1:], ([], [], [], {}, [], []))
+        self.assertEqual(configuration(inputs)[1:], ([], [], [], {}, [], [], []))
 
     def test_spellings(self) -> None:
         """The case of settings does not matter, and numbers may be texts."""

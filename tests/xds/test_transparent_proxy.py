@@ -269,7 +269,7 @@ class DestinationTests(SynchronousTestCase):
             destination=DestinationConfig(addresses=("192.0.2.7", "pay.example"), port=443),
         )
         gateway = NodeService(kind="terminating-gateway", service="out", port=8443)
-        there = generated(TerminatingGateway(proxy=proxy_of(gateway), linked=[linked]))
+        there = generated(TerminatingGateway(proxy=proxy_of(gateway), linked={"pay": linked}))
         names = [f"destination.{host}.pay.{HERE}" for host in ("192-0-2-7", "pay-example")]
         self.assertEqual(found(there[LISTENER], "server_names"), [[name] for name in names])
         self.assertEqual(found(there[LISTENER], "name").count("envoy.filters.http.rbac"), 2)

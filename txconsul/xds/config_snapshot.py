@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import ExposePath, NodeService
@@ -12,12 +12,17 @@ from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.steps import Steps
 from txconsul.xds.access_logs import usable_access_logs
 from txconsul.xds.admin_address import AdminAddress, admin_address
+from txconsul.xds.builders.inbound import Inbound, add_rules_of_old_chain
+from txconsul.xds.builders.intention_filters import add_later_denies, chains_by_service
 from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_json import NOT_INSTALLED, EnvoyAPI
 from txconsul.xds.extensions.preparing import customized_options
 from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import ProxySettings, proxy_settings, unused_timeouts
 from txconsul.xds.proxy_options import ProxyOptions
+
+#: The most old filter chains of one service that get new rules. Any others keep theirs until they have drained.
+OLD_CHAINS_MAX = 64
 
 
 class Proxy(Record, frozen=True):
@@ -103,6 +108,30 @@ class ConfigSnapshot(Record, frozen=True):
     def lacks_intentions(self) -> bool:
         """Whether a listener is closed because its intentions are unknown."""
         return False
+
+    def inbound(self, out: Output, service: str) -> Inbound | None:
+        """
+        Return who may connect to a service; None if the proxy does not serve it.
+
+        @param service: empty for that of a sidecar.
+        """
+        return None
+
+    def configure_old_chains(self, out: Output, names: Iterable[str]) -> Steps[None]:
+        """
+        Add the rules for the filter chains that Envoy still drains. A service that is no longer served needs none,
+        since its cluster is removed.
+
+        @param names: of the rules to which Envoy subscribes, and which L{configure} has not added.
+        """
+        for service, chains in chains_by_service(names).items():
+            if (inbound := self.inbound(out, service)) is None:
+                continue
+            for chain in chains[:OLD_CHAINS_MAX]:
+                yield
+                part = chain.resource_name("the old filter chain ")
+                if not out.part(add_rules_of_old_chain, part, chain, inbound):
+                    out.part(add_later_denies, part, chain)
 
     def configure(self, out: Output) -> Steps[None]:
         """Add the resources, and name the settings that have no effect."""

@@ -16,6 +16,10 @@ Listeners that apply intentions must never be out of date. Their changes, and th
 for clusters. If Envoy rejects one, it would keep the earlier version, so the listener is removed. So is one with
 an extension that can refuse traffic.
 
+The rules for HTTP are resources of their own (see L{txconsul.xds.builders.intention_filters}), which wait for nothing.
+Without them a filter chain denies all requests, so rejected rules are removed. No other rules are ever removed: Envoy
+unsubscribes from them when their last filter chain has drained.
+
 A rejected listener with access logs is first sent without them, since their file or format may be the cause. JWT
 providers and headers that Envoy rejects are replaced: see L{txconsul.xds.rejected_values}.
 
@@ -32,7 +36,7 @@ from txconsul.codec.protobuf import declare_messages, parse_message
 from txconsul.errors import BadRequest
 from txconsul.xds.access_logs import without_access_logs
 from txconsul.xds.admin_address import METADATA_KEY
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, encode_message
 from txconsul.xds.rejected_values import ValueSearch, has_replaceable_values
 from txconsul.xds.resource import Resource, Resources
 
@@ -43,9 +47,11 @@ NAMES_MAX = 65_536
 NODE_BYTES_MAX = 512 << 10
 
 #: The order of the types. Clusters are removed last, when nothing refers to them any more.
-_ORDER = (SECRET, CLUSTER, ENDPOINT, LISTENER, ROUTE)
+_ORDER = (SECRET, FILTER, CLUSTER, ENDPOINT, LISTENER, ROUTE)
 #: The types of dependent resources.
 _WITHIN = {CLUSTER: ENDPOINT, LISTENER: ROUTE}
+#: The types of resources that are removed after a rejection, if they restrict access.
+_GUARDS = (FILTER, LISTENER)
 #: The version of a resource that does not exist.
 _ABSENT = ""
 #: The version after a refused response: Envoy may have the resource or not.
@@ -168,10 +174,12 @@ class Deltas:
     The state of one Envoy.
 
     @ivar earlier_secrets: the names of those that it still has from an earlier stream.
+    @ivar earlier_clusters: the names of those that it had when this stream began.
     """
 
     def __init__(self) -> None:
         self.earlier_secrets: frozenset[str] = frozenset()
+        self.earlier_clusters: list[str] = []
         self._kinds: dict[str, _Kind] = {}
         self._there: dict[str, Mapping[str, Resource]] = {}
         self._nonce = 0
@@ -182,7 +190,7 @@ class Deltas:
         #: By type and name: the searches for rejected values, and the last accepted resources with such values.
         self._searches: dict[tuple[str, str], ValueSearch] = {}
         self._accepted: dict[tuple[str, str], bytes] = {}
-        #: The listeners that were removed after a rejection.
+        #: The listeners and rules that were removed after a rejection.
         self._closed: set[str] = set()
 
     def change(self, resources: Resources) -> bool:
@@ -205,7 +213,7 @@ class Deltas:
             kept = {name: endpoints[name] for name in self._warming if name in endpoints}
             resources = {**resources, ENDPOINT: {**kept, **resources.get(ENDPOINT, {})}}
         before, self._there = self._there, dict(resources)
-        self._closed.intersection_update(resources.get(LISTENER, ()))
+        self._closed = {name for name in self._closed if any(name in resources.get(url, ()) for url in _GUARDS)}
         self._accepted = {key: data for key, data in self._accepted.items() if key[1] in resources.get(key[0], ())}
         searches, self._searches = self._searches, {}
         for (url, name), search in searches.items():
@@ -227,6 +235,16 @@ class Deltas:
         kind = self._kinds.get(LISTENER)
         return kind is not None and bool(kind.known) and not kind.is_answered
 
+    def subscribed_rules(self) -> set[str]:
+        """Return the names of the rules that Envoy's filter chains use, including the chains that it drains."""
+        return self._kinds[FILTER].names if FILTER in self._kinds else set()
+
+    def lacks_rules_for(self, request: Any) -> bool:
+        """Return whether a request subscribes to rules that the present configuration does not have."""
+        if request.type_url != FILTER or not self._there:
+            return False
+        return any(name not in self._there[FILTER] for name in request.resource_names_subscribe)
+
     def handle_request(self, request: Any) -> str:
         """
         Handle a request. Unsupported types of resources are ignored.
@@ -246,6 +264,8 @@ class Deltas:
             kind = self._kinds[url] = _Kind(set() if _ALL in subscriptions else set(had), had)
             if url == SECRET:
                 self.earlier_secrets = frozenset(had)
+            elif url == CLUSTER:
+                self.earlier_clusters = [*had]
         is_refusal = request.HasField("error_detail")
         replaced = len(self._replacements)
         if kind.pending and request.response_nonce == kind.pending:
@@ -278,9 +298,9 @@ class Deltas:
     def _on_acceptance(self, url: str, kind: _Kind) -> None:
         """Note that Envoy has accepted the latest response."""
         kind.unaccepted.difference_update(kind.sent)
-        for resource in kind.sent_resources if url in (LISTENER, ROUTE) else ():
+        for resource in kind.sent_resources if url in (*_GUARDS, ROUTE) else ():
             name = resource.name
-            if url == LISTENER:
+            if url in _GUARDS:
                 self._closed.discard(name)
             if has_replaceable_values(resource):
                 self._accepted[url, name] = resource.data
@@ -389,6 +409,8 @@ class Deltas:
             changed = [name for name in changed if name not in known or first.isdisjoint(there[name].members)]
         # Envoy waits for each subscribed name until it receives the resource or the information that there is none.
         gone = [name for name in sorted(kind.names - there.keys() - {_ALL}) if known.get(name) != _ABSENT]
+        if url == FILTER:
+            gone = [name for name in gone if name in self._closed]
         obsolete = sorted(known.keys() - there.keys() - kind.names - kind.refused) if takes_all else []
         due = [*(name for name in gone if name not in kind.refused), *(obsolete if removing else ()), *changed]
         # It also waits for the first response to a wildcard, even if there are no resources.

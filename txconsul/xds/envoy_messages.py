@@ -98,6 +98,7 @@ HttpConnectionManager = envoy.extensions.filters.network.http_connection_manager
     29 max_request_headers_kb UInt32Value, 30 normalize_path BoolValue, 33 merge_slashes bool,
     35 common_http_protocol_options HttpOptions, 45 path_with_escaped_slashes_action EscapedSlashes
 HttpFilter: 1 name, 4 typed_config Any
+FilterConfig = envoy.config.core.v3.TypedExtensionConfig: 1 name, 2 typed_config Any
 HttpOptions: 3 max_connection_duration Duration, 5 headers_with_underscores_action Underscores
 Rds: 1 config_source ConfigSource, 2 route_config_name
 CertDetails: 1 subject BoolValue, 3 cert bool, 4 dns bool, 5 uri bool, 6 chain bool

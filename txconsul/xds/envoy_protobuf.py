@@ -131,8 +131,9 @@ def _declare_once(declared: dict[str, Any], name: str, value: object) -> None:
 declare(TABLE)
 
 #: The type URLs of the resources.
-CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET = (
-    URLS[name] for name in ("Cluster", "ClusterLoadAssignment", "Listener", "RouteConfiguration", "Secret")
+CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET = (
+    URLS[name]
+    for name in ("Cluster", "ClusterLoadAssignment", "FilterConfig", "Listener", "RouteConfiguration", "Secret")
 )
 
 

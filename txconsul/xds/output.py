@@ -14,10 +14,10 @@ from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
 from weakref import WeakValueDictionary
 
 from txconsul.steps import Steps
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, NAMES, ROUTE, SECRET, Message
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, NAMES, ROUTE, SECRET, Message
 from txconsul.xds.errors import BadSetting
 from txconsul.xds.proxy_options import ProxyOptions
-from txconsul.xds.resource import Resource, Resources, encode_resource
+from txconsul.xds.resource import Resource, Resources, encode_resource, kept_resource
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -30,7 +30,7 @@ SharedParts = WeakValueDictionary[tuple[_Key, int], "Output"]
 #: How many parts with one key and different arguments are shared.
 _VARIANTS_MAX = 4
 _CLOSED, _MISSING, _PROBLEM, _UNREACHABLE = "closed", "missing", "problem", "unreachable"
-_DENIED = "denied"
+_DENIED, _CALLED = "denied", "called"
 _INVALID = "invalid value: "
 
 
@@ -44,6 +44,7 @@ class ProxyResources(NamedTuple):
     @ivar faults: the exceptions that are not a user's mistake, by what was being built.
     @ivar unreachable: the upstreams that need a part of the mesh which does not exist.
     @ivar denied: the services that deny requests because a JWT provider cannot be used.
+    @ivar called: the names of the clusters that filters call.
     """
 
     resources: Resources
@@ -53,6 +54,7 @@ class ProxyResources(NamedTuple):
     faults: dict[str, Exception]
     unreachable: list[str]
     denied: list[str]
+    called: list[str]
 
 
 class Output:
@@ -80,11 +82,14 @@ class Output:
 
     # ---- for builders ----
 
-    def add(self, type_url: str, message: Message, *, authorizes: bool = False) -> None:
+    def add(
+        self, type_url: str, message: Message, *, authorizes: bool = False, healthy_behind: frozenset[str] | None = None
+    ) -> None:
         """
         Add a resource. Every resource passes here, and is a message until then.
 
-        @param authorizes: whether it is a listener that applies intentions.
+        @param authorizes: whether it is a listener that applies intentions, or has their rules.
+        @param healthy_behind: the healthy instances behind a cluster's gateways, if its connections depend on them.
         """
         extensions = self.options.extensions
         try:
@@ -93,6 +98,8 @@ class Output:
                 resource = encode_resource(type_url, changed, authorizes=authorizes)
                 if type_url == LISTENER and changed is not message and extensions and extensions.restrict_outbound:
                     resource = resource._replace(is_restricted=True)
+                if healthy_behind is not None:
+                    resource = resource._replace(healthy_behind=healthy_behind)
                 self._resources.append(resource)
         except Exception as error:
             name = message.get("name") or message.get("cluster_name", "")
@@ -103,7 +110,11 @@ class Output:
 
     def keep(self, type_url: str, name: str) -> None:
         """Leave a resource as Envoy has it: it is neither sent nor removed."""
-        self._resources.append(Resource(type_url, name, "", b"", (), False))
+        self._resources.append(kept_resource(type_url, name))
+
+    def calls(self, *clusters: str) -> None:
+        """Note that a filter calls these clusters, so that they outlast the filter while its connections drain."""
+        self._notes += [(_CALLED, name) for name in clusters]
 
     def closed(self, listener: str, why: str) -> None:
         """Log that a listener stays closed."""
@@ -172,10 +183,13 @@ class Output:
     def finish(self) -> ProxyResources:
         """Return all that was added. Of resources with one name, the last counts."""
         self._earlier = {}
-        resources: dict[str, dict[str, Resource]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)}
+        urls = (CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET)
+        resources: dict[str, dict[str, Resource]] = {url: {} for url in urls}
         for resource in self._resources:
             resources[resource.type_url][resource.name] = resource
-        notes: dict[str, list[str]] = {_CLOSED: [], _MISSING: [], _PROBLEM: [], _UNREACHABLE: [], _DENIED: []}
+        notes: dict[str, list[str]] = {
+            kind: [] for kind in (_CLOSED, _MISSING, _PROBLEM, _UNREACHABLE, _DENIED, _CALLED)
+        }
         for kind, text in dict.fromkeys(self._notes):
             notes[kind].append(text)
         return ProxyResources(
@@ -186,6 +200,7 @@ class Output:
             self._faults,
             notes[_UNREACHABLE],
             notes[_DENIED],
+            notes[_CALLED],
         )
 
     # ---- reuse ----

@@ -30,9 +30,10 @@ class Resource(NamedTuple):
     @ivar version: a hash of its content.
     @ivar data: its part of a C{DeltaDiscoveryResponse}; empty if Envoy keeps the version that it has.
     @ivar needs: the names of a cluster's endpoints, or of a listener's routes.
-    @ivar authorizes: whether it is a listener that applies intentions.
+    @ivar authorizes: whether it is a listener that applies intentions, or has their rules.
     @ivar members: the clusters of an aggregate cluster.
     @ivar is_restricted: whether it is a listener whose traffic an extension can refuse.
+    @ivar healthy_behind: the healthy instances behind a cluster's gateways; see L{txconsul.xds.connection_renewal}.
     """
 
     type_url: str
@@ -43,6 +44,7 @@ class Resource(NamedTuple):
     authorizes: bool
     members: tuple[str, ...] = ()
     is_restricted: bool = False
+    healthy_behind: frozenset[str] | None = None
 
     def with_content(self, content: bytes) -> Resource:
         """Return the same resource with another encoded message."""
@@ -52,6 +54,11 @@ class Resource(NamedTuple):
 
 #: By type and name.
 Resources = Mapping[str, Mapping[str, Resource]]
+
+
+def kept_resource(type_url: str, name: str) -> Resource:
+    """Return a resource that stays as Envoy has it: it is neither sent nor removed."""
+    return Resource(type_url, name, "", b"", (), False)
 
 
 def require_resource_name(name: str) -> None:

@@ -10,25 +10,27 @@ from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.envoys import PATH, PORTS, SECRET, Calling
-from tests.xds.envoy import Envoy
+from tests.xds.envoy import Envoy, rule_names
 from txconsul.errors import CallLost
 from txconsul.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
+from txconsul.xds.envoy_protobuf import FILTER, LISTENER
 
 PUBLIC = "public_listener:0.0.0.0:21000"
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": SECRET, "agent": SECRET}}
 
 
-def rules_of(listener: Any, chain: int = 0) -> Any:
-    """Return the RBAC rules of a listener."""
-    config = listener["filter_chains"][chain]["filters"][0]["typed_config"]
-    return config["http_filters"][0]["typed_config"]["rules"] if "http_filters" in config else config["rules"]
+def rules_of(envoy: Envoy) -> Any:
+    """Return the RBAC rules of a sidecar's public listener."""
+    config = envoy.has[LISTENER][PUBLIC]["filter_chains"][0]["filters"][0]["typed_config"]
+    names = rule_names(config)
+    return envoy.has[FILTER][names[0]]["typed_config"]["shadow_rules"] if names else config["rules"]
 
 
-def named_sources(listener: Any) -> list[str]:
-    """Return the sources to which a listener applies the opposite of the default, for all requests."""
-    policy = rules_of(listener).get("policies", {}).get("consul-intentions-layer4", {})
+def named_sources(envoy: Envoy) -> list[str]:
+    """Return the sources to which a sidecar applies the opposite of the default, for all requests."""
+    policy = rules_of(envoy).get("policies", {}).get("consul-intentions-layer4", {})
     patterns = [id["authenticated"]["principal_name"]["safe_regex"]["regex"] for id in policy.get("principals", ())]
     return [pattern.rpartition("/")[2].removesuffix("$") for pattern in patterns]
 

@@ -283,7 +283,7 @@ class RateLimitTests(LimitsTestCase):
         self.cluster.advance(2)
         listener = envoy.has[LISTENER][PUBLIC]
         names = [one["name"].rpartition(".")[2] for one in found(listener, "http_filters")[0]]
-        self.assertEqual(names[:2], ["rbac", "local_ratelimit"])
+        self.assertLess(names.index("rbac"), names.index("local_ratelimit"))
         self.assertEqual(
             found(listener, "token_bucket"), [{"max_tokens": 2, "tokens_per_fill": 2, "fill_interval": "1s"}]
         )

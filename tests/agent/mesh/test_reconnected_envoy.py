@@ -16,7 +16,7 @@ from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.xds_stream import LOADING_SECONDS, PENDING_SECONDS, PROGRESS_SECONDS
 from txconsul.errors import NoKnownServers, PermissionDenied, StoredDataDropped, TooManyRequests, UnknownMethod
-from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
+from txconsul.xds.envoy_protobuf import CLUSTER, FILTER, LISTENER
 
 SIDECAR = "web-sidecar-proxy"
 #: Proxies, and how the description of a query that lists their services begins.
@@ -146,7 +146,7 @@ class LoadingTests(MeshTestCase):
         envoy = self.connect()[0]
         self.require_late_provider()
         self.cluster.advance(PENDING_SECONDS + 1)
-        self.assertIn("/svc/db", str(envoy.has[LISTENER]))
+        self.assertIn("/svc/db", str(envoy.has[FILTER]))
 
     def test_afterLongOutage(self) -> None:
         """The time without the required data does not count for the limit."""

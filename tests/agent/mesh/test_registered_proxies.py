@@ -180,7 +180,7 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.deny("shop")
         self.stop_server()
         envoy, _ = self.connect(token=envoys)
-        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertEqual(named_sources(envoy), ["shop"])
         self.assertIn("10.1.0.2", str(envoy.has[ENDPOINT]))
 
     def test_end(self) -> None:
@@ -262,7 +262,7 @@ class WithoutAuthorityTests(ProxiesTestCase):
         envoys = {id: self.connect(id, listeners, secrets=names)[0] for id, names in secrets.items()}
         self.deny("shop")
         self.deny("shop", "old")
-        self.assertEqual(named_sources(envoys["web-sidecar-proxy"].has[LISTENER][PUBLIC]), ["shop"])
+        self.assertEqual(named_sources(envoys["web-sidecar-proxy"]), ["shop"])
         self.assertIn("/svc/shop", str(envoys["terminating-gateway"].has[LISTENER]))
         for id, envoy in envoys.items():
             self.assertTrue(envoy.has[LISTENER] and "earlier" not in str(envoy.has[LISTENER]), id)

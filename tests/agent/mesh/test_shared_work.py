@@ -57,9 +57,9 @@ class SharedWorkTests(MeshTestCase):
         resolved: list[str] = []
         resolve = upstreams.resolve_target
 
-        def record(queries: Queries, target: Any, trust_domain: str) -> Any:
+        def record(queries: Queries, target: Any, *more: str) -> Any:
             resolved.append(target.service)
-            return resolve(queries, target, trust_domain)
+            return resolve(queries, target, *more)
 
         self.patch(upstreams, "resolve_target", record)
         self.add_instance("db")

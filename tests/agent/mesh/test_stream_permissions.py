@@ -132,7 +132,7 @@ class QueryTests(SynchronousTestCase):
         queries = Mock(authorizer=permitted("service:write:a service:read:b"))
         queries.cached = lambda _, name, link: SimpleNamespace(name=name, jwt_providers={})
         snapshot = finish(terminating_gateway.collect(queries, GATEWAY))
-        self.assertEqual(([one.name for one in snapshot.linked], snapshot.refused), (["a"], ["b"]))
+        self.assertEqual(([*snapshot.linked], snapshot.refused), (["a"], ["b"]))
 
     def test_meshGateway(self):
         """It gets its certificate only with C{mesh:write}."""

@@ -81,6 +81,23 @@ class Address(NamedTuple):
             return (_http2 if http2 else _http1)(connection, method, path, headers, body)
 
 
+class LongRequest:
+    """A request whose body is still being sent, so that it occupies one connection of each proxy on its way."""
+
+    def __init__(self, address: Address) -> None:
+        self._connection = address.connect()
+        self._connection.sendall(
+            b"POST /long HTTP/1.1\r\nhost: service\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n"
+        )
+
+    def finish(self) -> int:
+        """End the body, and return the status of the response."""
+        with self._connection, http.client.HTTPResponse(self._connection) as response:
+            self._connection.sendall(b"0\r\n\r\n")
+            response.begin()
+            return response.status
+
+
 def new_address(host: str = "") -> Address:
     """An address at which nothing listens, and that nothing else will use. @param host: that of an earlier one."""
     if host:

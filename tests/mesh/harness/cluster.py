@@ -11,7 +11,7 @@ from uuid import uuid4
 from tests.mesh.harness.agent import TOKEN, Agent, merged, start_process
 from tests.mesh.harness.application import Application
 from tests.mesh.harness.client import Address, new_address
-from tests.mesh.harness.envoy import OPTIONS, Envoy, envoy_program
+from tests.mesh.harness.envoy import NO_DRAIN, OPTIONS, Envoy, envoy_program
 from tests.real.process import COMMAND, Process, until
 from txconsul.records.config_entry.kinds import KINDS
 
@@ -290,6 +290,7 @@ class Cluster:
         may_reject: Iterable[str] = (),
         admin: Address | None = None,
         wait: bool = True,
+        drains: bool = True,
     ) -> Envoy:
         """
         Run C{txconsul connect envoy FLAGS -- OPTIONS} at L{agent}.
@@ -297,11 +298,12 @@ class Cluster:
         @param env: changes of L{Agent.environment}; C{server.environment(token)} leads Envoy to the server.
         @param may_reject: see L{Envoy}.
         @param wait: until it has its first configuration.
+        @param drains: if False, the connections of changed listeners stay open.
         """
         admin = admin or new_address()
         # The deprecated labels would cost a quarter of Envoy's start.
         own = (f"-admin-bind={admin}", f"-envoy-binary={envoy_program()}", "-omit-deprecated-tags")
-        arguments = (*COMMAND, "connect", "envoy", *own, *flags, "--", *OPTIONS, *options)
+        arguments = (*COMMAND, "connect", "envoy", *own, *flags, "--", *(OPTIONS if drains else NO_DRAIN), *options)
         process = start_process(arguments, {**self.agent.environment(token), **env})
         envoy = Envoy(" ".join(flags), process, admin)
         envoy.may_reject += may_reject

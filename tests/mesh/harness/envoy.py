@@ -16,11 +16,11 @@ from unittest import SkipTest
 from tests.mesh.harness.client import Address
 from tests.real.process import Process, until
 
+_COMMON = ("--concurrency", "1", "--disable-hot-restart", "--file-flush-interval-msec", "50")
 #: Envoy's options. Access logs come without delay, and an HTTP connection to a changed listener ends after one request.
-OPTIONS = (
-    *("--concurrency", "1", "--disable-hot-restart"),
-    *("--file-flush-interval-msec", "50", "--drain-strategy", "immediate"),
-)
+OPTIONS = (*_COMMON, "--drain-strategy", "immediate")
+#: With these, such a connection stays open: the chance that a request ends it grows too slowly for any test.
+NO_DRAIN = (*_COMMON, "--drain-time-s", "1000000000")
 _REJECTED = re.compile(r"config for \S+ rejected")
 
 

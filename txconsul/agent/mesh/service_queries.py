@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
+from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries, SharedWatch
 from txconsul.connect.leaf_signing_requests import is_reserved_name
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads
@@ -151,13 +151,18 @@ def known_instances(
 ) -> Instances | None:
     """Like L{service_instances}, but None while they are unknown."""
     request = _instances_request(name, subset, datacenter, connect=connect)
-    nodes: Sequence[CheckServiceNode] | None
-    nodes = queries.read(f"the instances of {name} in {datacenter}", reads.health_service_nodes, request)
-    if nodes is None:
+    watch = _watch_instances(queries, f"the instances of {name} in {datacenter}", request)
+    if watch.value is None:
         return None
+    nodes, are_hidden = watch.value
     if connect:
         nodes = without_unneeded_gateways(subset, nodes, lambda: _all_instances(queries, name, subset, datacenter))
-    return Instances(nodes=nodes, use_wan=datacenter != queries.datacenter, only_passing=subset.only_passing)
+    return Instances(
+        nodes=nodes,
+        use_wan=datacenter != queries.datacenter,
+        only_passing=subset.only_passing,
+        may_be_incomplete=are_hidden or watch.error is not None,
+    )
 
 
 def _all_instances(
@@ -165,14 +170,21 @@ def _all_instances(
 ) -> Sequence[CheckServiceNode] | None:
     """Return the instances of a subset, in the mesh or not; None while they are unknown, or ACLs hide some."""
     request = _instances_request(name, subset, datacenter, connect=False)
+    result = _watch_instances(queries, f"all instances of {name} in {datacenter}", request).value
+    return None if result is None or result[1] else result[0]
+
+
+def _watch_instances(
+    queries: Queries, name: str, request: ServiceSpecificRequest
+) -> SharedWatch[tuple[Sequence[CheckServiceNode], bool]]:
+    """Return the query for instances. Its result also says whether ACLs hide some."""
     send = queries.blocking(reads.health_service_nodes, request)
 
     async def query(index: int) -> ReadResponse[tuple[Sequence[CheckServiceNode], bool]]:
         response = await send(index)
         return response.with_value((response.value, response.hidden))
 
-    result = queries.result(f"all instances of {name} in {datacenter}", query, request)
-    return None if result is None or result[1] else result[0]
+    return queries.watch(name, query, request)
 
 
 def _instances_request(

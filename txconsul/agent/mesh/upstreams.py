@@ -55,7 +55,10 @@ def _resolve_upstream(
     chain = (_peer_chain if upstream.destination_peer else compiled_chain)(queries, upstream, settings)
     if chain is None:
         return None
-    targets = {id: resolve_target(queries, target, trust_domain) for id, target in (chain.targets or {}).items()}
+    targets = {
+        id: resolve_target(queries, target, trust_domain, chain.protocol)
+        for id, target in (chain.targets or {}).items()
+    }
     resolved = resolved_upstream(upstream, settings, chain, targets)
     # A transparent proxy has all services as upstreams, also those that are not meant to be in the mesh.
     is_explicit = upstream.local_bind_port or upstream.local_bind_socket_path
@@ -107,9 +110,9 @@ def _peer_chain(queries: Queries, upstream: Upstream, settings: UpstreamSettings
     return None if meta is None else single_target_chain(target, meta.protocol, settings.connect_timeout)
 
 
-def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str) -> UpstreamTarget:
+def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str, protocol: str = "") -> UpstreamTarget:
     """A target, with the instances to which a proxy connects: the service's own, or the gateways on the way."""
-    here, mode = queries.datacenter, target.mesh_gateway.mode
+    here, mode, healthy_behind = queries.datacenter, target.mesh_gateway.mode, None
     if target.peer:
         trust, meta, instances = _imported_service(queries, target)
         return peer_target(target, trust, meta, _gateways(queries, here, instances) if mode == "local" else instances)
@@ -118,9 +121,11 @@ def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str)
     else:
         behind = known_instances(queries, target.service, target.subset, target.datacenter)
         instances = _gateways(queries, here if mode == "local" else target.datacenter, behind, target.datacenter)
+        if protocol in ("http2", "grpc") and behind is not None and not behind.may_be_incomplete:
+            healthy_behind = behind.healthy_addresses()
     if target.prioritize_by_locality is not None and target.prioritize_by_locality.mode == FAILOVER:
         instances = replace(instances, near=queries.locality)
-    return service_target(trust_domain, target, instances)
+    return replace(service_target(trust_domain, target, instances), healthy_behind=healthy_behind)
 
 
 def _gateways(queries: Queries, datacenter: str, behind: Instances | None, last: str = "") -> Instances:

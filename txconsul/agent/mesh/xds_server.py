@@ -192,7 +192,9 @@ class _Envoy:
             token = self._stream.metadata.get("x-consul-token", "")
             self._updates = XDSStream(request.node, token, self._context, self._send, self._refuse, self._deltas)
             self._log.info(None, "Envoy connected proxy={id}", id=self._id)
-        elif self._updates is not None and self._deltas.earlier_secrets != secrets:
+        elif self._updates is not None and (
+            self._deltas.earlier_secrets != secrets or self._deltas.lacks_rules_for(request)
+        ):
             self._updates.schedule_update()
         if self._updates is not None:
             self._updates.update_entrance()

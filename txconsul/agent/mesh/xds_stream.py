@@ -25,9 +25,12 @@ from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, T
 from txconsul.metrics.entrances import Entrance
 from txconsul.records.operator.entrances import FAULT, NO_ROUTE
 from txconsul.steps import Steps
+from txconsul.xds.called_clusters import CalledClusters
 from txconsul.xds.config_snapshot import ConfigSnapshot
+from txconsul.xds.connection_renewal import ConnectionRenewals
 from txconsul.xds.delta import Deltas, envoy_version, named_admin_address
 from txconsul.xds.envoy_json import LOADING
+from txconsul.xds.envoy_protobuf import FILTER
 from txconsul.xds.output import Output, ProxyResources, SharedParts
 
 #: The longest time in seconds that an update waits for the first results of queries that are not required. Without
@@ -131,6 +134,10 @@ class XDSStream:
         self._resuming: IDelayedCall | None = None
         self._loading: IDelayedCall | None = None
         self._loading_since = inf
+        self._called: CalledClusters | None = None
+        self._renewals = ConnectionRenewals()
+        #: The timer for the next change that these two need.
+        self._changing: IDelayedCall | None = None
         self._authorizing = context.sources.clock.callLater(0, self._resolve_token)
 
     def stop(self) -> None:
@@ -140,7 +147,7 @@ class XDSStream:
         self._entrance.forget(self)
         self._source.stop()
         self._rate.withdraw(self._update)
-        for timer in (self._waiting, self._resuming, self._loading, self._authorizing):
+        for timer in (self._waiting, self._resuming, self._loading, self._changing, self._authorizing):
             cancel(timer)
         if self._updating is not None:
             self._updating.cancel()
@@ -210,11 +217,22 @@ class XDSStream:
         """Return whether the configuration has changed."""
         if config is None:
             return False
-        is_changed = self._configured(config)
+        is_changed = self._configured(self._for_open_connections(config))
         self._log_problems(config)
         self._failure, self._denied = _failure_in(config), config.denied
         self.update_entrance()
         return is_changed
+
+    def _for_open_connections(self, config: ProxyResources) -> ProxyResources:
+        """Return a configuration with the changes that Envoy's open connections need, and schedule the next of them."""
+        clock = self._sources.clock
+        now = clock.seconds()
+        self._called = self._called or CalledClusters(self._envoy.earlier_clusters)
+        resources = self._called.apply(self._renewals.apply(config.resources, now), config.called, now)
+        due = min(self._called.next_change(), self._renewals.next_change())
+        cancel(self._changing)
+        self._changing = clock.callLater(due - now, self.schedule_update) if due < inf else None
+        return config._replace(resources=resources)
 
     def _store_refusal(self, reason: Failure) -> Failure | Deferred[Failure]:
         """A server may know of a revocation before this agent does. Apply that only when no restart can undo it."""
@@ -264,8 +282,17 @@ class XDSStream:
             return None
         output = Output(snapshot.proxy.options, self._parts, self._output)
         yield from snapshot.configure(output)
+        config = output.finish()
+        if old_rules := self._old_rules(config):
+            yield from snapshot.configure_old_chains(output, old_rules)
+            self._is_outdated |= not self._old_rules(config) <= old_rules  # Envoy has subscribed meanwhile
+            config = output.finish()
         self._output = output
-        return output.finish()
+        return config
+
+    def _old_rules(self, config: ProxyResources) -> set[str]:
+        """Return the names of the rules to which Envoy subscribes, and which no listener of a configuration names."""
+        return self._envoy.subscribed_rules() - config.resources[FILTER].keys()
 
     def _waits_for(self, snapshot: ConfigSnapshot) -> bool:
         """Whether it is better to send nothing yet than to send this incomplete data."""

@@ -18,7 +18,7 @@ from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import UpstreamSettings
 
 _CONNECT_SECONDS = 5
-#: How long new requests may use a connection through mesh gateways, whose instance may have become critical.
+#: How long new requests may use a connection through mesh gateways, whose instance may have failed unnoticed.
 _RENEWAL_SECONDS = 30
 _HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 #: Envoy's limits: the minimum number of choices for least_request, and the maximum ring size.
@@ -40,6 +40,7 @@ class Cluster(Record, frozen=True):
     @ivar is_target: whether it belongs to a discovery chain. Then unhealthy instances get no traffic, even if all are.
     @ivar stat_name: the name of such a cluster in metrics and access logs, if that differs.
     @ivar renews_connections: whether HTTP connections are replaced regularly. Requests under way are completed.
+    @ivar healthy_behind: the healthy instances behind its gateways, if connections are replaced only when one fails.
     """
 
     name: str
@@ -53,6 +54,7 @@ class Cluster(Record, frozen=True):
     is_target: bool = False
     stat_name: str = ""
     renews_connections: bool = False
+    healthy_behind: frozenset[str] | None = None
 
 
 def add_cluster_with_instances(out: Output, cluster: Cluster, instances: Instances) -> Steps[None]:
@@ -96,7 +98,7 @@ def add_cluster(out: Output, cluster: Cluster, discovery: Message) -> None:
         )
         options = typed("HttpProtocolOptions", common_http_protocol_options=common, explicit_http_config={version: {}})
         message["typed_extension_protocol_options"] = {_HTTP_OPTIONS: options}
-    out.add(CLUSTER, message | discovery)
+    out.add(CLUSTER, message | discovery, healthy_behind=cluster.healthy_behind)
 
 
 def aggregate(name: str, clusters: list[str]) -> Message:

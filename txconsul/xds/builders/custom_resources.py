@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
 from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain
 from txconsul.xds.builders.secrets import UpstreamTLS, upstream_tls
+from txconsul.xds.called_clusters import clusters_named_in
 from txconsul.xds.envoy_json import parse_json
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, Message
 from txconsul.xds.errors import BadSetting
@@ -70,6 +71,7 @@ def add_custom_listener(out: Output, name: str, setting: str, text: object, inbo
         return
     listener["name"] = listener.get("name") or name
     if inbound is not None:
+        out.calls(*clusters_named_in(text))
         listener["filter_chains"] = [_protected(out, inbound, chain) for chain in listener.get("filter_chains", ())]
         if "default_filter_chain" in listener:
             listener["default_filter_chain"] = _protected(out, inbound, listener["default_filter_chain"])

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from operator import add
 
 from txconsul.language.duration import SECOND
-from txconsul.language.host_port import PORT_MAX
+from txconsul.language.host_port import PORT_MAX, join_address
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import Locality
@@ -54,6 +54,7 @@ class Instances(Record, frozen=True):
     @ivar near: the proxy's locality, if the nearest healthy ones get all traffic.
     @ivar admin: the proxy's admin interface, if it connects without the mesh's TLS. Instances there are left out.
     @ivar missing_gateway: a datacenter on the way to them that is known to have no mesh gateway.
+    @ivar may_be_incomplete: whether ACLs hide some of them, or their query fails and they are those of its last result.
     """
 
     nodes: Sequence[CheckServiceNode] = ()
@@ -65,11 +66,17 @@ class Instances(Record, frozen=True):
     near: Locality | None = None
     admin: AdminAddress | None = None
     missing_gateway: str = ""
+    may_be_incomplete: bool = False
 
     @property
     def has_healthy(self) -> bool:
         """Whether any of them gets traffic."""
         return any(health_and_weight(instance, only_passing=self.only_passing)[0] for instance in self.nodes)
+
+    def healthy_addresses(self) -> frozenset[str]:
+        """Return the addresses of those that get traffic, as their own datacenter has them."""
+        healthy = (one for one in self.nodes if health_and_weight(one, only_passing=self.only_passing)[0])
+        return frozenset(join_address(*host_and_port(one, use_wan=False)) for one in healthy)
 
 
 def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Message]:

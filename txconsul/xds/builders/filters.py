@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
 from txconsul.xds.access_logs import filter_access_logs
 from txconsul.xds.builders.config_source import config_source
-from txconsul.xds.builders.path_normalization import dot_segment_filters, mesh_normalization
+from txconsul.xds.builders.path_normalization import dot_segment_filter, mesh_normalization, normalizes_paths
 from txconsul.xds.envoy_protobuf import Message, duration, typed
 from txconsul.xds.output import Output
 from txconsul.xds.resource import require_resource_name
@@ -94,7 +94,7 @@ def http_connection_manager(
         fields["forward_client_cert_details"] = client_certificate
         fields["set_current_client_cert_details"] = dict.fromkeys(("subject", "cert", "chain", "dns", "uri"), True)
     if normalization is not None:
-        fields |= _normalization_fields(normalization)
+        fields |= normalization_fields(normalization)
     return envoy_filter("network.http_connection_manager", "HttpConnectionManager", **fields)
 
 
@@ -114,14 +114,14 @@ def gateway_connection_manager(
     @param merges_slashes: also if the C{mesh} entry does not ask for that, unless it disables normalization.
     """
     rules = mesh_normalization(out)
-    if merges_slashes and not rules.insecure_disable_path_normalization:
+    if merges_slashes and normalizes_paths(rules):
         rules = replace(rules, merge_slashes=True)
     return http_connection_manager(
         out,
         stat_prefix,
         protocol,
         routes,
-        http_filters=dot_segment_filters(rules),
+        http_filters=[dot_segment_filter({"any": True})] if normalizes_paths(rules) else [],
         client_certificate=client_certificate,
         normalization=rules,
         overrides=overrides,
@@ -140,7 +140,8 @@ def _grpc_filters(protocol: str) -> list[Message]:
     return [stats, envoy_filter("http.grpc_http1_bridge", "GrpcBridge")]
 
 
-def _normalization_fields(rules: RequestNormalizationMeshConfig) -> Message:
+def normalization_fields(rules: RequestNormalizationMeshConfig) -> Message:
+    """Return the fields of an HTTP connection manager that normalize requests."""
     underscores = rules.headers_with_underscores_action
     is_restricted = underscores not in ("", "ALLOW")
     return {

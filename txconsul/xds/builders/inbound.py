@@ -7,26 +7,34 @@ Source: Consul's documentation of intentions and of C{mesh} entries; Envoy's API
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
 from txconsul.connect.envoy_validation import changed_header_problem
 from txconsul.records.base import Record
 from txconsul.records.config_entry.base import HTTP_LIKE
-from txconsul.records.config_entry.mesh import MeshHTTPConfig
+from txconsul.records.config_entry.mesh import MeshHTTPConfig, RequestNormalizationMeshConfig
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids, allows_any
 from txconsul.xds.builders.ambiguous_certificates import ambiguity_filters
-from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, tcp_proxy
+from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, normalization_fields, tcp_proxy
 from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
+from txconsul.xds.builders.intention_filters import (
+    GUARD_PERMISSIONS,
+    ChainFeatures,
+    add_later_denies,
+    add_rules,
+    digest,
+    intention_filters,
+)
 from txconsul.xds.builders.jwt_providers import JWTProviders, add_jwt_providers, jwt_filters
-from txconsul.xds.builders.path_normalization import dot_segment_filters, mesh_normalization
-from txconsul.xds.builders.rbac import denial_reason, rbac_rules
+from txconsul.xds.builders.path_normalization import mesh_normalization, normalizes_paths
+from txconsul.xds.builders.rbac import denial_reason, rbac_rules, without_requirements
 from txconsul.xds.builders.secrets import add_roots, downstream_tls
-from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.envoy_protobuf import Message, encode
 from txconsul.xds.output import Output
 
 #: A service's SPIFFE ID in the header with the client's certificate, and the names of its groups.
@@ -61,6 +69,11 @@ class Inbound(Record, frozen=True):
     idle_timeout: int | None = None
     max_request_headers_kb: int = 0
     service: str = "its service"
+
+    @property
+    def has_permissions(self) -> bool:
+        """Whether any intention is about paths, methods or headers."""
+        return any(intention.permissions for intention in self.intentions)
 
 
 def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
@@ -110,18 +123,11 @@ def inbound_filter_chain(
     unusable = {name: entry for name, entry in inbound.jwt_providers.items() if is_http and name not in providers}
     for name in sorted(unusable):
         out.denied(f"the jwt-provider {name} cannot be used, so no token of it is accepted for {inbound.service}")
-    rules = rbac_rules(
-        inbound.intentions,
-        options.trust_domain,
-        default_allow=options.default_allow,
-        is_http=is_http,
-        peers=inbound.peers,
-        datacenter=options.datacenter,
-        issuers={name: provider["issuer"] for name, provider in providers.items()},
-    )
+    rules = _rules(out, inbound, providers, is_http=is_http)
     if is_http:
-        authentication = [*_forged_claims_filters(unusable), *jwt_filters(providers)]
-        authorization = [*authentication, envoy_filter("http.rbac", "HttpRBAC", rules=rules)]
+        features = _features(out, inbound, providers)
+        add_rules(out, features, rules, has_permissions=inbound.has_permissions)
+        authorization = [*_forged_claims_filters(unusable), *jwt_filters(providers), *intention_filters(features)]
         filters = [_http_filter(out, inbound, authorization, stat_prefix, routes)]
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
@@ -130,6 +136,49 @@ def inbound_filter_chain(
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
     guard = ambiguity_filters(options.trust_domain, inbound.peers.values())
     return {"filters": [*first, *guard, *filters], "transport_socket": tls}
+
+
+def add_rules_of_old_chain(out: Output, chain: ChainFeatures, inbound: Inbound) -> bool:
+    """Add the rules for an HTTP filter chain that Envoy still drains. Return True, so that a failure shows."""
+    providers = add_jwt_providers(out, inbound.jwt_providers)
+    current = _features(out, inbound, providers)
+    if chain.can_enforce(current, has_permissions=inbound.has_permissions):
+        add_rules(out, chain, _rules(out, inbound, providers, is_http=True), has_permissions=inbound.has_permissions)
+    else:
+        keeps_permissions = chain.normalization == current.normalization
+        intentions = [without_requirements(one, keeps_permissions=keeps_permissions) for one in inbound.intentions]
+        add_later_denies(out, chain, _rules(out, replace(inbound, intentions=intentions), {}, is_http=True))
+    return True
+
+
+def _rules(out: Output, inbound: Inbound, providers: Mapping[str, Message], *, is_http: bool) -> Message:
+    options = out.options
+    return rbac_rules(
+        inbound.intentions,
+        options.trust_domain,
+        default_allow=options.default_allow,
+        is_http=is_http,
+        peers=inbound.peers,
+        datacenter=options.datacenter,
+        issuers={name: provider["issuer"] for name, provider in providers.items()},
+    )
+
+
+def _features(out: Output, inbound: Inbound, providers: Mapping[str, Message]) -> ChainFeatures:
+    """Return the features of the current HTTP filter chain. A provider that cannot be used counts with its name."""
+    rules = _normalization(out, inbound)
+    named = [name.encode() + encode("JwtProvider", providers.get(name, {})) for name in sorted(inbound.jwt_providers)]
+    return ChainFeatures(
+        service="" if inbound.is_sidecar else inbound.service,
+        normalization="" if rules is None else digest(encode("HttpConnectionManager", normalization_fields(rules))),
+        providers=digest(*named),
+        peers=digest(*(f"{name} {domain}".encode() for name, domain in sorted(inbound.peers.items()))),
+    )
+
+
+def _normalization(out: Output, inbound: Inbound) -> RequestNormalizationMeshConfig | None:
+    """A terminating gateway leaves requests as they are, unless they could evade an intention with permissions."""
+    return mesh_normalization(out) if inbound.is_sidecar or inbound.has_permissions else None
 
 
 def _forged_claims_filters(unusable: JWTProviders) -> list[Message]:
@@ -158,10 +207,8 @@ def _http_filter(
     """The service gets the client's certificate in a header; as in Consul, not with gRPC."""
     mesh = out.options.mesh.http or MeshHTTPConfig()
     forwards = inbound.protocol != "grpc" and not mesh.sanitize_x_forwarded_client_cert
-    has_permissions = any(intention.permissions for intention in inbound.intentions)
-    # A terminating gateway leaves requests as they are, unless they could evade an intention with permissions.
-    normalization = mesh_normalization(out) if inbound.is_sidecar or has_permissions else None
-    guard = dot_segment_filters(normalization) if has_permissions else []
+    normalization = _normalization(out, inbound)
+    guard = [GUARD_PERMISSIONS] if normalizes_paths(normalization) else []
     filters = [*authorization, *guard, *inbound.rate_limit]
     if forwards and inbound.is_sidecar:
         filters.append(_identity_metadata_filter())

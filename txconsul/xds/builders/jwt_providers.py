@@ -29,6 +29,7 @@ from txconsul.xds.builders.endpoints import fixed_endpoint
 from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.jwt_requirements import payload_key
 from txconsul.xds.builders.routes import ANY_PATH
+from txconsul.xds.called_clusters import KEY_SERVER
 from txconsul.xds.envoy_protobuf import Message, declare, duration, prebuilt, typed
 from txconsul.xds.errors import BadSetting, parsed
 from txconsul.xds.output import Output
@@ -164,7 +165,7 @@ def _retry_policy(policy: JWKSRetryPolicy) -> Message:
 
 def _add_key_server(out: Output, provider: str, remote: RemoteJWKS) -> str:
     """Add the cluster from which Envoy fetches the keys, and return its name."""
-    name, url, settings = f"jwks_cluster_{provider}", parsed(urlsplit, remote.uri), remote.jwks_cluster or JWKSCluster()
+    name, url, settings = KEY_SERVER + provider, parsed(urlsplit, remote.uri), remote.jwks_cluster or JWKSCluster()
     if url.scheme not in _PORTS or not url.hostname or not remote.uri.isascii() or " " in remote.uri:
         raise BadSetting("URI must be an http or https URL in ASCII, without spaces")
     host, tls = url.hostname, None
@@ -185,6 +186,7 @@ def _add_key_server(out: Output, provider: str, remote: RemoteJWKS) -> str:
     if (kind := discovery["type"]) in _LOOKUP_FAMILIES:
         discovery["dns_lookup_family"] = lookup_family(kind, out.options.dual_stack, _LOOKUP_FAMILIES[kind])
     add_cluster(out, Cluster(name=name, connect_timeout=settings.connect_timeout, tls=tls), discovery)
+    out.calls(name)
     return name
 
 

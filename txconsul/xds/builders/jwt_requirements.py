@@ -95,8 +95,12 @@ def _claim_conditions(provider: IntentionJWTProvider, issuer: str) -> list[Messa
 
 
 def _metadata(provider: str, path: Sequence[str], value: Mapping[str, object]) -> Message:
-    keys = [{"key": key} for key in (payload_key(provider), *path)]
-    return {"metadata": {"filter": _METADATA, "path": keys, "value": value}}
+    return metadata_condition(_METADATA, (payload_key(provider), *path), value)
+
+
+def metadata_condition(namespace: str, path: Sequence[str], value: Mapping[str, object]) -> Message:
+    """Return a principal or permission that matches a value in the metadata that an earlier filter has written."""
+    return {"metadata": {"filter": namespace, "path": [{"key": key} for key in path], "value": value}}
 
 
 def _combine(operator: str, kind: str, conditions: list[Message]) -> Message:

@@ -19,14 +19,6 @@ _SEPARATOR = "/|%2f|%5c"
 _DOT_SEGMENT = rf"(?is).*(?:{_SEPARATOR})(?:\.|%2e){{2}}(?:(?:{_SEPARATOR}|;|%3b).*)?"
 #: Envoy's permission that matches such a request.
 HAS_DOT_SEGMENT = {"url_path": {"path": {"safe_regex": {"regex": _DOT_SEGMENT}}}}
-_POLICY = {"permissions": [HAS_DOT_SEGMENT], "principals": [{"any": True}]}
-#: Its name differs from that of the intentions' filter, next to which extensions insert theirs.
-_DENY_DOT_SEGMENTS = {
-    "name": "dot_segments",
-    "typed_config": typed(
-        "HttpRBAC", rules={"action": "DENY", "policies": {"dot-segments": _POLICY}}, rules_stat_prefix="dot_segments_"
-    ),
-}
 
 
 def mesh_normalization(out: Output) -> RequestNormalizationMeshConfig:
@@ -34,9 +26,21 @@ def mesh_normalization(out: Output) -> RequestNormalizationMeshConfig:
     return out.options.mesh.request_normalization or RequestNormalizationMeshConfig()
 
 
-def dot_segment_filters(rules: RequestNormalizationMeshConfig | None) -> list[Message]:
-    """The HTTP filter that denies a path with a C{..} that Envoy has not resolved; none without normalization."""
-    return [] if rules is None or rules.insecure_disable_path_normalization else [_DENY_DOT_SEGMENTS]
+def normalizes_paths(rules: RequestNormalizationMeshConfig | None) -> bool:
+    """Return whether Envoy resolves C{..} in paths with these rules."""
+    return rules is not None and not rules.insecure_disable_path_normalization
+
+
+def dot_segment_filter(principal: Message) -> Message:
+    """
+    Return the HTTP filter that denies a path with a C{..} that Envoy has not resolved. Its name differs from that of
+    the intentions' filter, next to which extensions insert theirs.
+
+    @param principal: matches the requests to which the filter applies.
+    """
+    policy = {"permissions": [HAS_DOT_SEGMENT], "principals": [principal]}
+    rules = {"action": "DENY", "policies": {"dot-segments": policy}}
+    return {"name": "dot_segments", "typed_config": typed("HttpRBAC", rules=rules, rules_stat_prefix="dot_segments_")}
 
 
 def adds_slash(prefix: str, rewrite: str) -> bool:

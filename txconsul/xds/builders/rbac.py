@@ -100,6 +100,20 @@ def allows_tcp(intention: Intention) -> bool:
     return all(permission is None for permission in intention.permissions or ()) and not _is_restriction(intention)
 
 
+def without_requirements(intention: Intention, *, keeps_permissions: bool) -> Intention:
+    """
+    Return an intention that requires no JWT. It allows at least all that the original allows.
+
+    @param keeps_permissions: if False, a source with permissions may send any request.
+    """
+    if denial_reason(intention):
+        return replace(intention, action="deny", permissions=None, jwt=None)
+    permissions = [replace(permission, jwt=None) for permission in intention.permissions or () if permission]
+    if permissions and not keeps_permissions:
+        return replace(intention, action="allow", permissions=None, jwt=None)
+    return replace(intention, permissions=tuple(permissions), jwt=None)
+
+
 def denial_reason(intention: Intention, *, is_http: bool = True) -> str:
     """Why Envoy cannot apply an intention, so that its source is denied entirely; empty if it can."""
     permissions = [permission for permission in intention.permissions or () if permission is not None]

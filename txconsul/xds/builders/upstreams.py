@@ -63,12 +63,14 @@ class UpstreamTarget(Record, frozen=True):
     @ivar cluster: the name of its cluster, unless the chain is customized.
     @ivar tls: None to forward the bytes as they are.
     @ivar peer: the peer whose roots C{tls} names.
+    @ivar healthy_behind: with HTTP/2 through mesh gateways, the healthy instances behind them; None if that is unknown.
     """
 
     cluster: str
     tls: UpstreamTLS | None
     instances: Instances
     peer: PeerTrust | None = None
+    healthy_behind: frozenset[str] | None = None
 
 
 class ResolvedUpstream(Record, frozen=True):
@@ -200,7 +202,7 @@ def settings_by_cluster(upstreams: Iterable[ResolvedUpstream]) -> Steps[dict[str
     found = {}
     for upstream in upstreams:
         settings, chain = upstream.settings, upstream.routing.chain
-        if settings.limits or settings.ejection_counts or settings.ejection_times:
+        if settings.has_limits:
             yield
             own = (chain.service_name, upstream.upstream.destination_peer or chain.datacenter)
             for id in (node.resolver.target for node in (chain.nodes or {}).values() if node.resolver):
@@ -277,7 +279,8 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream, is_retried: b
                 outlier_detection=_ejection_limit(target, others) | outlier_detection(settings),
                 load_balancer=node.load_balancer,
                 is_target=upstream.upstream.destination_type != PREPARED_QUERY,
-                renews_connections=target.instances.choose_instance,
+                renews_connections=target.instances.choose_instance and target.healthy_behind is None,
+                healthy_behind=target.healthy_behind,
             )
             if target.peer is not None:
                 add_peer_roots(out, target.peer)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from txconsul.records.config_entry.envoy.arguments import AccessLogging, LogRetries
+from txconsul.xds.called_clusters import ACCESS_LOG
 from txconsul.xds.envoy_protobuf import INTEGERS, Message, declare, prebuilt, typed
 from txconsul.xds.errors import BadSetting, parsed
 from txconsul.xds.extensions.called_services import CalledServices, optional_duration
@@ -45,7 +46,7 @@ def otel_access_logging(name: str, arguments: AccessLogging, services: CalledSer
     assert config.grpc_service is not None
     common = {
         "log_name": config.log_name or direction,
-        "grpc_service": services.grpc_service(config.grpc_service, "local_access_log"),
+        "grpc_service": services.grpc_service(config.grpc_service, ACCESS_LOG),
         "buffer_flush_interval": optional_duration(config.buffer_flush_interval),
         "buffer_size_bytes": config.buffer_size_bytes,
         "filter_state_objects_to_log": config.filter_state_objects_to_log,

@@ -47,7 +47,9 @@ class CalledServices:
         for routing in self.upstreams_of(service):
             nodes, targets = routing.chain.nodes or {}, routing.chain.targets or {}
             ids = sorted(node.resolver.target for node in nodes.values() if node.resolver is not None)
-            return routing.clusters[min(ids, key=lambda id: (targets[id].service != service, len(id)))]
+            name = routing.clusters[min(ids, key=lambda id: (targets[id].service != service, len(id)))]
+            self._out.calls(name)
+            return name
         raise CannotApply(f"{service} is no upstream of the proxy, or its discovery chain is not known")
 
     def cluster(self, target: Target, name: str, protocol: str) -> str:
@@ -67,6 +69,7 @@ class CalledServices:
         fields = fixed_endpoint(name, address(host.strip("[]") or "localhost", parsed(int, port)))
         fields["connect_timeout"] = optional_duration(target.timeout)  # as in Consul, Envoy's default otherwise
         add_cluster(self._out, Cluster(name=name, protocol=protocol), fields)
+        self._out.calls(name)
         return name
 
     def grpc_service(self, service: CalledService, name: str) -> Message:

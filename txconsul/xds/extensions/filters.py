@@ -20,6 +20,8 @@ from txconsul.records.config_entry.envoy.arguments import (
     Wasm,
 )
 from txconsul.xds.builders.filters import envoy_filter
+from txconsul.xds.builders.intention_filters import start_of_filter
+from txconsul.xds.called_clusters import AUTHORIZER
 from txconsul.xds.envoy_protobuf import Message, declare, integer_field, prebuilt, typed
 from txconsul.xds.extensions.called_services import CalledServices, header_values, optional_duration
 from txconsul.xds.resource_changes import (
@@ -65,7 +67,6 @@ RemoteDataSource: 1 http_uri HttpUri, 2 sha256, 3 retry_policy CoreRetryPolicy
 TypedString = google.protobuf.StringValue: 1 value
 """)
 
-_AUTHZ_CLUSTER = "local_ext_authz"
 _DEFAULT_TIMEOUT = "1s"
 #: For each location: which of the filters with the name counts, and the distance from it.
 _MATCHES = {
@@ -115,7 +116,7 @@ class AddedFilter(Extension, frozen=True):
                 raise CannotApply(f"InsertOptions: there is no location {location} for the filter {name}")
             which, distance = _MATCHES[location]
             at = matches[which] + distance
-        at = min(at, len(filters) - 1)
+        at = start_of_filter(filters, min(at, len(filters) - 1))
         return [*filters[:at], new, *filters[at:]]
 
 
@@ -140,7 +141,7 @@ def ext_authz(name: str, arguments: ExtAuthz, services: CalledServices) -> Exten
         "stat_prefix": config.stat_prefix or "response",
         "transport_api_version": "V3",
         "include_peer_certificate": config.include_peer_certificate or None,
-        "grpc_service": config.grpc_service and services.grpc_service(config.grpc_service, _AUTHZ_CLUSTER),
+        "grpc_service": config.grpc_service and services.grpc_service(config.grpc_service, AUTHORIZER),
     }
     buffer = body and {field: getattr(body, field) or None for field in body.__struct_fields__}
     http = _http_filter(
@@ -171,7 +172,7 @@ def _status(code: int) -> Message:
 
 def _http_service(service: CalledService, services: CalledServices) -> Message:
     assert service.target is not None
-    cluster = services.cluster(service.target, _AUTHZ_CLUSTER, "http")
+    cluster = services.cluster(service.target, AUTHORIZER, "http")
     request, response = service.authorization_request, service.authorization_response
     to_request = {
         "allowed_headers": _matchers(request.allowed_headers),

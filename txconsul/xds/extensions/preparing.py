@@ -19,6 +19,7 @@ from txconsul.records.config_entry.envoy.extensions import LAMBDA, read_argument
 from txconsul.records.config_entry.envoy.property_override import PropertyOverride
 from txconsul.xds.builders.custom_resources import LOCAL, LOCAL_CLUSTER, parse_setting
 from txconsul.xds.builders.routes import UpstreamRouting
+from txconsul.xds.called_clusters import clusters_named_in
 from txconsul.xds.envoy_protobuf import prebuilt
 from txconsul.xds.errors import parsed
 from txconsul.xds.extensions.access_logging import otel_access_logging
@@ -46,6 +47,7 @@ def customized_options(
 ) -> ProxyOptions:
     """The options of a proxy with its tracing and its extensions."""
     tracing = parse_setting(out, "Config.envoy_listener_tracing_json", "Tracing", config.tracing_json)
+    out.calls(*clusters_named_in(config.tracing_json))
     prepared = _prepare_all(out, extensions, kind, envoy_version, upstreams)
     local = parse_setting(out, LOCAL_CLUSTER, "Cluster", config.local_cluster_json) if kind == SIDECAR else None
     local_name = (local or {}).get("name") or LOCAL if kind == SIDECAR else ""
@@ -107,6 +109,7 @@ def _prepare(out: Output, extension: EnvoyExtension, services: CalledServices) -
         case Lua() as script:
             if (script.proxy_type, script.listener) == (_API_GATEWAY, INBOUND):
                 out.missing(f"extension {name} has no effect: the listeners of an API gateway are {OUTBOUND}")
+            out.calls(*clusters_named_in(script.script))
             return lua(name, script)
         case ExtAuthz() as authorization:
             return ext_authz(name, authorization, services)

@@ -93,6 +93,9 @@ class Sidecar(ConfigSnapshot, frozen=True):
     def lacks_intentions(self) -> bool:
         return self.intentions is None
 
+    def inbound(self, out: Output, service: str) -> Inbound | None:
+        return None if service or self.intentions is None else self._inbound(out, self.intentions)
+
     def _inbound(self, out: Output, intentions: Sequence[Intention]) -> Inbound:
         proxy = self.proxy
         peers = trusted_peers(proxy.roots.trust_domain, self.peers)

@@ -7,7 +7,7 @@ Source: Consul's documentation of C{terminating-gateway} entries; Envoy's API re
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -74,17 +74,18 @@ class TerminatingGateway(ConfigSnapshot, frozen=True):
     """
     The state of a terminating gateway.
 
+    @ivar linked: the services that it serves, by name.
     @ivar refused: the services that it does not serve, since its token has no permission.
     """
 
-    linked: Sequence[RepresentedService]
+    linked: Mapping[str, RepresentedService]
     refused: Sequence[str] = ()
 
     def build(self, out: Output) -> Steps[None]:
         add_roots(out, self.proxy.roots)
         settings = self.proxy.settings.gateway
         by_name: dict[str, Message] = {}
-        for linked in self.linked:
+        for linked in self.linked.values():
             yield
             by_name |= (
                 yield from out.part_in_steps(
@@ -99,11 +100,28 @@ class TerminatingGateway(ConfigSnapshot, frozen=True):
         for name in self.refused:
             out.missing(f"service {name}, for which the token needs service:write")
 
+    def inbound(self, out: Output, service: str) -> Inbound | None:
+        return _inbound(out, self.linked[service], self.proxy.roots) if service in self.linked else None
+
 
 def _add_listener(out: Output, name: str, host_port: HostPort, chains: list[Message]) -> None:
     """The server name (SNI) selects the service; connections without a known one are closed."""
     chains = [*chains, {"filters": [tcp_proxy(out, f"terminating_gateway.{name}")]}]
     add_listener(out, name, address(*host_port), chains, INBOUND, listener_filters=[TLS_INSPECTOR], authorizes=True)
+
+
+def _inbound(out: Output, linked: RepresentedService, roots: IndexedCARoots) -> Inbound:
+    peers = trusted_peers(roots.trust_domain, linked.peers)
+    return Inbound(
+        service=linked.service.name,
+        protocol=linked.protocol,
+        intentions=linked.intentions,
+        jwt_providers=linked.jwt_providers,
+        max_request_headers_kb=linked.max_request_headers_kb,
+        leaf=linked_leaf_name(linked.service.name),
+        roots=add_inbound_roots(out, roots, peers, linked.protocol, linked.intentions),
+        peers={peer.name: peer.trust_domain for peer in peers},
+    )
 
 
 def _add_service(
@@ -113,17 +131,7 @@ def _add_service(
     service, resolver = linked.service, linked.service.resolver
     if linked.has_rate_limits:
         out.missing(f"the RateLimits of {service.name} have no effect at a terminating gateway")
-    peers = trusted_peers(roots.trust_domain, linked.peers)
-    inbound = Inbound(
-        service=service.name,
-        protocol=linked.protocol,
-        intentions=linked.intentions,
-        jwt_providers=linked.jwt_providers,
-        max_request_headers_kb=linked.max_request_headers_kb,
-        leaf=linked_leaf_name(service.name),
-        roots=add_inbound_roots(out, roots, peers, linked.protocol, linked.intentions),
-        peers={peer.name: peer.trust_domain for peer in peers},
-    )
+    inbound = _inbound(out, linked, roots)
     add_leaf(out, linked.leaf, inbound.leaf)
     for extension in linked.extensions:
         out.missing(f"service {service.name}: extension {extension} is not supported at a terminating gateway")

@@ -27,7 +27,7 @@ from txconsul.xds.kinds.terminating_gateway import RepresentedService, Terminati
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:
     """Return the snapshot."""
-    linked, refused = [], []
+    linked, refused = {}, []
     for link in gateway_services(queries, proxy.service.service):
         yield
         name = link.service.name
@@ -37,7 +37,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:
             continue
         service = queries.cached(_linked_service, name, link)
         if service is not None and may_serve(queries, name, service.jwt_providers):
-            linked.append(service)
+            linked[name] = service
     return TerminatingGateway(proxy=proxy, linked=linked, refused=refused)
 
 

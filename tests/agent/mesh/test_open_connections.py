@@ -1,0 +1,216 @@
+"""What an agent sends, and when, for the connections that outlive a change. L{tests.mesh} has real traffic."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.agent.cluster.memory_mesh import ACL, SECRET, MeshTestCase
+from tests.xds.envoy import Envoy
+from tests.xds.snapshots import found
+from txconsul.xds.called_clusters import KEEP_SECONDS, KEPT_MAX, CalledClusters
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, URLS
+from txconsul.xds.resource import encode_resource
+
+AUTH = "auth.default.dc1.internal"
+
+
+def extension(name: str, **arguments: Any) -> dict[str, Any]:
+    return {"EnvoyExtensions": [{"Name": f"builtin/{name}", "Arguments": arguments}]}
+
+
+def names_in(envoy: Envoy) -> set[str]:
+    """Return the names of an Envoy's clusters, without their datacenters."""
+    return {name.partition(".")[0] for name in envoy.has[CLUSTER]}
+
+
+@slow
+class CalledClusterTests(MeshTestCase):
+    """The sidecar has the upstreams C{auth} and C{db}. Then it loses them, and all that calls another service."""
+
+    def setUp(self) -> None:
+        self.start()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.sidecar("auth", "db")
+        self.envoy = self.connect()[0]
+        (self.auth,) = [name for name in self.envoy.has[CLUSTER] if name.startswith(AUTH)]
+
+    def kept(self) -> set[str]:
+        """Undo all settings, and return the clusters that Envoy still has, apart from that of its service."""
+        self.cluster.advance(1)
+        self.write("service-defaults", "web", Protocol="http")
+        self.deny("shop")
+        self.sidecar()
+        self.cluster.advance(3)
+        return names_in(self.envoy) - {"local_app"}
+
+    def authorize_by(self, **target: Any) -> None:
+        self.write("service-defaults", "web", **extension("ext-authz", Config={"GrpcService": {"Target": target}}))
+
+    def test_upstreams(self) -> None:
+        """An upstream that no filter calls is removed at once."""
+        self.assertEqual(self.kept(), set())
+
+    def test_localAuthorizer(self) -> None:
+        """The cluster of an authorizer on the proxy's machine is kept."""
+        self.authorize_by(URI="127.0.0.1:9191")
+        self.assertEqual(self.kept(), {"local_ext_authz"})
+
+    def test_authorizerWithFailover(self) -> None:
+        """An upstream that is an authorizer is kept with its failover targets."""
+        self.write("service-resolver", "auth", Failover={"*": {"Service": "standby"}})
+        self.authorize_by(Service={"Name": "auth"})
+        self.assertEqual(self.kept(), {"auth", "failover-target~0~auth", "failover-target~1~auth"})
+
+    def test_keyServer(self) -> None:
+        """The cluster of a JWT provider's keys is kept."""
+        self.write("jwt-provider", "login", JSONWebKeySet={"Remote": {"URI": "http://127.0.0.1:9191/keys"}})
+        sources = [{"Name": "shop", "Action": "allow"}]
+        self.write("service-intentions", "web", Sources=sources, JWT={"Providers": [{"Name": "login"}]})
+        self.assertEqual(self.kept(), {"jwks_cluster_login"})
+
+    def test_tracer(self) -> None:
+        """An upstream that collects traces is kept."""
+        zipkin = {"@type": URLS["Zipkin"], "collector_cluster": self.auth}
+        tracing = {"@type": URLS["Tracing"], "provider": {"name": "zipkin", "typed_config": zipkin}}
+        self.sidecar("auth", "db", envoy_listener_tracing_json=json.dumps(tracing))
+        self.assertEqual(self.kept(), {"auth"})
+
+    def test_script(self) -> None:
+        """An upstream that a script calls is kept."""
+        script = f"function envoy_on_request(handle) handle:httpCall('{self.auth}', {{}}, '', 1000) end"
+        self.write("service-defaults", "web", **extension("lua", Listener="inbound", Script=script))
+        self.assertEqual(self.kept(), {"auth"})
+
+    def test_end(self) -> None:
+        """A kept cluster is removed after Envoy's drain time, without another change."""
+        self.authorize_by(URI="127.0.0.1:9191")
+        self.kept()
+        self.cluster.advance(600)
+        before = names_in(self.envoy)
+        self.cluster.advance(KEEP_SECONDS - 600)
+        self.assertEqual((before, names_in(self.envoy)), ({"local_app", "local_ext_authz"}, {"local_app"}))
+
+    def test_lateSubscription(self) -> None:
+        """An old chain gets its rules also if Envoy names it after the first configuration of its stream."""
+        self.envoy.say(FILTER, resource_names_subscribe=["intentions~~~old~"])
+        self.cluster.advance(1)
+        self.assertIn("intentions~~~old~", self.envoy.has[FILTER])
+
+
+class KeptClusterTests(SynchronousTestCase):
+    """See L{CalledClusters}."""
+
+    def test_earlierStream(self) -> None:
+        """Of the clusters from an earlier stream, those that exist only for filters are kept."""
+        called = CalledClusters(["db", "local_ext_authz_2", "jwks_cluster_a", "local_access_log"])
+        kept = called.apply({CLUSTER: {}, ENDPOINT: {}}, [], 0)[CLUSTER]
+        self.assertEqual([*kept], ["local_ext_authz_2", "jwks_cluster_a", "local_access_log"])
+
+    def test_bound(self) -> None:
+        """Beyond the limit, the oldest are removed."""
+        called = CalledClusters([])
+        for name in map(str, range(KEPT_MAX + 2)):
+            resources = {CLUSTER: {name: encode_resource(CLUSTER, {"name": name})}, ENDPOINT: {}}
+            kept = called.apply(resources, [name], 0)[CLUSTER]
+        self.assertEqual([*kept], [*map(str, range(1, KEPT_MAX + 2))])
+
+
+@slow
+class RenewalTests(MeshTestCase):
+    """The sidecar calls two instances of a gRPC service in C{dc2}, through a mesh gateway."""
+
+    def prepare(self, protocol: str = "grpc", rules: str = "") -> None:
+        """Connect an Envoy. @param rules: those of its token, if ACLs are to be enabled."""
+        acl = {"acl": {**ACL, "tokens": {**ACL["tokens"], "replication": SECRET}}} if rules else {}
+        self.start(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1", **acl)
+        self.cluster.advance(5)
+        self.write("proxy-defaults", "global", Config={"protocol": protocol}, MeshGateway={"Mode": "remote"})
+        self.write("service-resolver", "far", Redirect={"Service": "api", "Datacenter": "dc2"})
+        gateway = {"Service": "mesh-gateway", "Kind": "mesh-gateway", "Port": 1}
+        self.register("10.7.0.9", Service=gateway)
+        for host in ("10.7.0.1", "10.7.0.2"):
+            self.set_instance(host, "passing")
+        self.sidecar("far")
+        token = ""
+        if rules:
+            self.ask("PUT", "acl/policy", {"Name": "proxy", "Rules": rules})
+            token = self.ask("PUT", "acl/token", {"Policies": [{"Name": "proxy"}]}).json()["SecretID"]
+        self.envoy = self.connect(token=token)[0]
+
+    def register(self, host: str, **fields: Any) -> None:
+        self.ask("PUT", "catalog/register", {"Datacenter": "dc2", "Node": host, "Address": host, **fields})
+
+    def set_instance(self, host: str, status: str) -> None:
+        service = {"Service": "api", "Port": 1, "Connect": {"Native": True}}
+        self.register(host, Service=service, Check={"Name": "up", "Status": status})
+
+    def replacements(self, seconds: int) -> list[int]:
+        """Let time pass, and return the seconds in which the clusters have changed."""
+        times = []
+        for second in range(1, seconds + 1):
+            self.envoy.received.clear()
+            self.cluster.advance(1)
+            times += [second] * self.envoy.received.count(CLUSTER)
+        return times
+
+    def durations(self) -> list[str]:
+        return found(self.envoy.has[CLUSTER], "max_connection_duration")
+
+    def test_healthy(self) -> None:
+        """Connections stay while all instances are healthy, also if one is added or has a warning."""
+        self.prepare()
+        self.set_instance("10.7.0.3", "passing")
+        self.set_instance("10.7.0.1", "warning")
+        self.assertEqual((self.replacements(35), self.durations()), ([], []))
+
+    def test_critical(self) -> None:
+        """They are replaced twice beside an instance that stays critical."""
+        self.prepare()
+        self.set_instance("10.7.0.1", "critical")
+        self.assertEqual(self.replacements(70), [3, 31])
+
+    def test_gone(self) -> None:
+        """They are replaced after an instance has gone, although another has taken its place."""
+        self.prepare()
+        self.set_instance("10.7.0.3", "passing")
+        self.ask("PUT", "catalog/deregister", {"Datacenter": "dc2", "Node": "10.7.0.1"})
+        self.assertEqual(self.replacements(5), [3])
+
+    def test_flapping(self) -> None:
+        """An instance that fails again and again causes one replacement in each interval."""
+        self.prepare()
+        count = 0
+        for status in ("critical", "passing") * 10:
+            self.set_instance("10.7.0.1", status)
+            count += len(self.replacements(3))
+        self.assertEqual(count, 3)
+
+    def test_newStream(self) -> None:
+        """A new stream, as after a restart of the agent, has the same clusters unless an instance has failed since."""
+        self.prepare()
+        self.set_instance("10.7.0.1", "critical")
+        self.cluster.advance(35)
+        self.disconnect()
+        is_same = self.connect()[0].has[CLUSTER] == self.envoy.has[CLUSTER]
+        self.disconnect()
+        self.set_instance("10.7.0.2", "critical")
+        self.assertEqual((is_same, self.connect()[0].has[CLUSTER] == self.envoy.has[CLUSTER]), (True, False))
+
+    def test_http1(self) -> None:
+        """HTTP/1.1 keeps the regular replacement, and a failure changes no cluster."""
+        self.prepare("http")
+        self.set_instance("10.7.0.1", "critical")
+        self.assertEqual((self.replacements(5), self.durations()), ([], ["30s"]))
+
+    def test_healthByPermissions(self) -> None:
+        """A token that sees all instances keeps its connection. One that sees some, or none, replaces it regularly."""
+        own = 'service "web" { policy = "write" }'
+        own += ' service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }'
+        for denied, expected in (("node other", []), ("node 10.7.0.1", ["30s"]), ("service api", ["30s"])):
+            kind, name = denied.split()
+            self.prepare(rules=f'{own} {kind} "{name}" {{ policy = "deny" }}')
+            self.assertEqual(self.durations(), expected, denied)

@@ -1,0 +1,211 @@
+"""The rules that each HTTP filter chain gets, including the chains that Envoy still drains."""
+
+from __future__ import annotations
+
+from typing import Any
+from weakref import WeakValueDictionary
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.xds.envoy import Envoy, rule_names
+from tests.xds.rbac_evaluation import lets_in
+from tests.xds.reading import pieces
+from tests.xds.snapshots import LEAF, TRUST, known, proxy_of
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.intentions import (
+    IntentionHTTPPermission,
+    IntentionJWTProvider,
+    IntentionJWTRequirement,
+    IntentionPermission,
+)
+from txconsul.records.config_entry.jwt_provider import JSONWebKeySet, JWTProviderConfigEntry, RemoteJWKS
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.mesh.intentions import Intention
+from txconsul.records.mesh.virtual_ip import ServiceName
+from txconsul.records.peering import PeerTrust
+from txconsul.steps import finish
+from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.config_snapshot import OLD_CHAINS_MAX, ConfigSnapshot
+from txconsul.xds.delta import Deltas, read_request
+from txconsul.xds.envoy_protobuf import FILTER, LISTENER
+from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
+from txconsul.xds.kinds.terminating_gateway import RepresentedService, TerminatingGateway
+from txconsul.xds.output import Output
+
+JWT = IntentionJWTRequirement(providers=(IntentionJWTProvider(name="login"),))
+LOGIN, CHANGED_LOGIN = (
+    {"login": JWTProviderConfigEntry(name="login", json_web_key_set=JSONWebKeySet(remote=RemoteJWKS(uri=uri)))}
+    for uri in ("https://keys.example/jwks", "https://keys.example/new")
+)
+PUBLIC_ONLY = (IntentionPermission(action="allow", http=IntentionHTTPPermission(path_prefix="/public")),)
+PEER = PeerTrust(name="far", trust_domain="far.consul", root_pems=("ROOT",))
+
+
+def allow(source: str, **fields: Any) -> Intention:
+    return Intention(source_name=source, action="allow", **fields)
+
+
+def sidecar(*intentions: Intention, protocol: str = "http", **fields: Any) -> ConfigSnapshot:
+    return replace(known(intentions=intentions, config={"protocol": protocol}), **fields)
+
+
+def gateway(**intentions_by_service: list[Intention]) -> ConfigSnapshot:
+    linked = {
+        name: RepresentedService(
+            link=GatewayService(service=ServiceName(name=name)),
+            leaf=LEAF,
+            intentions=intentions,
+            protocol="http",
+            service=ServiceSubsets(name=name, resolver=ServiceResolverConfigEntry(), subsets=[("", Instances())]),
+        )
+        for name, intentions in intentions_by_service.items()
+    }
+    return TerminatingGateway(proxy=proxy_of(NodeService(kind="terminating-gateway", port=1)), linked=linked)
+
+
+class ChainTests(SynchronousTestCase):
+    """A chain is given by the names of its rules."""
+
+    def setUp(self) -> None:
+        self.deltas = Deltas()
+        self.envoy = Envoy(lambda request: self.deltas.handle_request(read_request(request)))
+
+    def configure(self, snapshot: ConfigSnapshot, rejected: str = "no text") -> list[str]:
+        """Send a configuration, and return the current chains. Envoy rejects the rules that contain a text."""
+        out = Output(snapshot.proxy.options, WeakValueDictionary())
+        finish(snapshot.configure(out))
+        finish(
+            snapshot.configure_old_chains(out, self.deltas.subscribed_rules() - out.finish().resources[FILTER].keys())
+        )
+        self.deltas.change(out.finish().resources)
+        self.envoy.received.clear()
+        while (response := self.deltas.next()) is not None:
+            if rejected.encode() in response:
+                self.envoy.say(FILTER, response_nonce=pieces(response)[3], error_detail={"message": "no"})
+            else:
+                self.envoy.hear(response)
+        return rule_names(self.envoy.has[LISTENER])
+
+    def allowed(self, chain: list[str], path: str = "/", domain: str = TRUST, **request: str) -> list[str]:
+        """Return the sources whose request a chain allows."""
+        configs = [self.envoy.has[FILTER][name] for name in chain]
+        return [
+            source
+            for source in ("shop", "web")
+            if all(
+                config
+                and lets_in(
+                    config["typed_config"]["shadow_rules"],
+                    f"spiffe://{domain}/ns/default/dc/dc1/svc/{source}",
+                    {":path": path, **request},
+                )
+                for config in configs
+            )
+        ]
+
+    def test_onlyRulesChange(self) -> None:
+        """A changed intention, a first permission, and their undo change no listener of a sidecar."""
+        chain = self.configure(sidecar(allow("web")))
+        for intention, expected in (
+            (allow("shop"), ["shop"]),
+            (Intention(source_name="shop", permissions=PUBLIC_ONLY), []),
+            (allow("web"), ["web"]),
+        ):
+            self.configure(sidecar(intention))
+            self.assertEqual((self.envoy.received, self.allowed(chain)), ([FILTER], expected))
+
+    def test_stableNames(self) -> None:
+        """The names are the same in each process. Other ones would drain all connections."""
+        names = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN, peers=[PEER]))
+        self.assertEqual(names[0], "intentions~~9b55bda5b4fe~6b28dd90c09b~50117ca931db")
+
+    def test_firstJWT(self) -> None:
+        """A chain that cannot verify tokens keeps its callers, and gets none that would need a token."""
+        old = self.configure(sidecar(allow("web")))
+        new = self.configure(sidecar(allow("web", jwt=JWT), allow("shop", jwt=JWT), jwt_providers=LOGIN))
+        self.assertEqual((self.allowed(old), self.allowed(new)), (["web"], []))
+
+    def test_laterDeny(self) -> None:
+        """A later deny, a later permission and their undo reach that chain."""
+        old = self.configure(sidecar(allow("web"), allow("shop")))
+        for more, expected in (
+            ([], ["web"]),
+            ([Intention(source_name="shop", action="deny"), allow("*")], ["web"]),
+            ([Intention(source_name="shop", permissions=PUBLIC_ONLY, jwt=JWT)], ["web"]),
+            ([allow("shop", jwt=JWT)], ["shop", "web"]),
+        ):
+            self.configure(sidecar(allow("web", jwt=JWT), *more, jwt_providers=LOGIN))
+            self.assertEqual(self.allowed(old), expected)
+
+    def test_removedJWT(self) -> None:
+        """A chain that verifies tokens gets rules that need none."""
+        old = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
+        self.configure(sidecar(allow("web"), allow("shop")))
+        self.assertEqual(self.allowed(old), ["shop", "web"])
+
+    def test_changedProvider(self) -> None:
+        """Tokens of a provider's former keys get no new permission."""
+        old = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
+        self.configure(sidecar(allow("web", jwt=JWT), allow("shop", jwt=JWT), jwt_providers=CHANGED_LOGIN))
+        self.assertEqual(self.allowed(old, token="login"), ["web"])
+
+    def test_removedPeer(self) -> None:
+        """A peer's denied service stays denied on a chain that accepts its certificate, if the default is to allow."""
+        denied = sidecar(Intention(source_name="web", source_peer="far", action="deny"), peers=[PEER])
+        denied = replace(denied, proxy=replace(denied.proxy, options=replace(denied.proxy.options, default_allow=True)))
+        old = self.configure(denied)
+        self.configure(replace(denied, peers=()))
+        self.assertEqual(self.allowed(old, domain=PEER.trust_domain), ["shop"])
+
+    def test_otherProtocol(self) -> None:
+        """A deny reaches the HTTP chain of a service that has become a TCP service."""
+        old = self.configure(sidecar(allow("web"), allow("shop")))
+        self.configure(sidecar(allow("shop"), protocol="tcp"))
+        self.assertEqual(self.allowed(old), ["shop"])
+
+    def test_firstPermissionAtGateway(self) -> None:
+        """A chain without normalization gets no rules about paths, which a caller could evade there, but a deny."""
+        old = self.configure(gateway(db=[allow("web")]))
+        self.configure(gateway(db=[Intention(source_name="shop", permissions=PUBLIC_ONLY)]))
+        self.assertEqual(self.allowed(old, "/public"), [])
+
+    def test_servicesOfGateway(self) -> None:
+        """The old chains of a gateway get the rules of their own services, also with a separator in their names."""
+        limited = [Intention(source_name="*", permissions=PUBLIC_ONLY)]
+        old = self.configure(gateway(**{"a": limited, "a~": limited}))
+        self.configure(gateway(**{"a": [allow("web")], "a~": [allow("shop")]}))
+        self.assertEqual((self.allowed(old[:2]), self.allowed(old[2:])), (["web"], ["shop"]))
+
+    def test_rulesThatCannotBeBuilt(self) -> None:
+        """An old chain denies all if its rules cannot be built."""
+        old = self.configure(sidecar(allow("web")))
+        self.configure(sidecar(allow("web"), allow("x" * 2_000_000)))
+        self.assertEqual(self.allowed(old), [])
+
+    def test_rejected(self) -> None:
+        """Rules that Envoy rejects are removed, so that the former ones allow nothing."""
+        chain = self.configure(sidecar(allow("web")))
+        self.configure(sidecar(allow("shop")), rejected="shop")
+        self.assertEqual((self.allowed(chain), self.deltas.has_rejected()), ([], True))
+
+    def test_acceptedAgain(self) -> None:
+        """The next rules that Envoy accepts apply, and end the report of the rejection."""
+        chain = self.configure(sidecar(allow("shop")), rejected="shop")
+        self.configure(sidecar(allow("web")))
+        self.assertEqual((self.allowed(chain), self.deltas.has_rejected()), (["web"], False))
+
+    def test_endOfDrain(self) -> None:
+        """No rules are built for a chain that Envoy no longer has."""
+        self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
+        new = self.configure(sidecar(allow("web")))
+        self.envoy.end_drain()
+        self.assertEqual(self.deltas.subscribed_rules(), {*new})
+
+    def test_manyOldChains(self) -> None:
+        """A client cannot make the agent build rules without a limit, or for names that are not ours."""
+        names = [f"intentions~~~{number}~" for number in range(OLD_CHAINS_MAX + 1)] + ["own", "intentions~other~~~"]
+        self.envoy.say(FILTER, resource_names_subscribe=names)
+        self.configure(sidecar(allow("web")))
+        self.assertEqual(len(self.envoy.has[FILTER].keys() & names), OLD_CHAINS_MAX)

@@ -1,0 +1,149 @@
+"""
+The HTTP filters that apply intentions, also to connections that were opened before a change.
+
+Envoy drains the connections of a filter chain that changes, and until they end they keep its old filters. So the rules
+are not in the chain. They are resources of their own (ECDS), which Envoy replaces in all chains that name them.
+
+Such a filter has the name of its resource, and in Envoy 1.36 so have its statistics. But users' routes, extensions and
+dashboards rely on the name C{envoy.filters.http.rbac}. So a chain's two resources have only I{shadow rules}, which
+refuse nothing and write their result to the request's metadata. A constant filter with the usual name follows them. It
+denies each request that they have not both allowed, also if Envoy lacks a resource.
+
+Some rules need more of their chain, such as a filter that verifies tokens. So the names of the resources contain
+L{ChainFeatures}. While an old chain drains, Envoy still subscribes to its names, and these show whether it can enforce
+today's rules. If it cannot, its first resource keeps the last rules. Its second resource, which otherwise allows
+everything, then gets what can be denied without those features. None of this needs state in the agent.
+
+Source: Envoy's documentation of the extension configuration discovery service, and of role based access control.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from txconsul.xds.builders.config_source import config_source
+from txconsul.xds.builders.jwt_requirements import metadata_condition
+from txconsul.xds.builders.path_normalization import dot_segment_filter
+from txconsul.xds.envoy_protobuf import FILTER, URLS, Message, declare, prebuilt, typed
+from txconsul.xds.output import Output
+
+declare("""
+HttpFilter: 5 config_discovery ExtensionConfigSource
+ExtensionConfigSource: 1 config_source ConfigSource, 2 default_config Any, 4 type_urls *
+HttpRBAC: 2 shadow_rules Rules, 3 shadow_rules_stat_prefix
+""")
+
+#: The name of the filter that refuses requests. It is also the namespace of the metadata.
+RBAC = "envoy.filters.http.rbac"
+#: The first words of the names of a chain's two resources.
+_INTENTIONS, _LATER_DENIES = "intentions", "later_denies"
+#: Rules with permissions write their result under this word, which turns on the filter for dot segments.
+_PERMISSIONS = "permissions"
+_ALLOW_ALL: Message = {"action": "DENY"}
+_DENY_ALL: Message = {"action": "ALLOW"}
+
+
+def _allowed_by(word: str) -> Message:
+    """Return the principal that matches if the shadow rules with this word have allowed the request."""
+    return metadata_condition(RBAC, [f"{word}_shadow_engine_result"], {"string_match": {"exact": "allowed"}})
+
+
+_ALLOWED = {
+    "and_ids": {
+        "ids": [{"or_ids": {"ids": [_allowed_by(_INTENTIONS), _allowed_by(_PERMISSIONS)]}}, _allowed_by(_LATER_DENIES)]
+    }
+}
+_POLICIES = {"consul-intentions": {"permissions": [{"any": True}], "principals": [_ALLOWED]}}
+_ENFORCE = prebuilt(
+    "HttpFilter", {"name": RBAC, "typed_config": typed("HttpRBAC", rules={"action": "ALLOW", "policies": _POLICIES})}
+)
+#: Denies paths that could evade permissions. Each chain with normalization has it, even before the first permission.
+GUARD_PERMISSIONS = prebuilt("HttpFilter", dot_segment_filter({"not_id": _allowed_by(_INTENTIONS)}))
+#: A new listener waits for its resources without a time limit. If one is removed, its filter writes no result.
+_SOURCE = prebuilt(
+    "ExtensionConfigSource",
+    {"config_source": config_source(0), "default_config": typed("HttpRBAC"), "type_urls": [URLS["HttpRBAC"]]},
+)
+
+
+class ChainFeatures(NamedTuple):
+    """
+    The parts of a filter chain on which rules can depend. Each is a L{digest}, or empty if the chain lacks that part.
+
+    @ivar service: at a terminating gateway, the name of the service; empty at a sidecar.
+    @ivar normalization: of paths and headers.
+    @ivar providers: the JWT providers.
+    @ivar peers: those whose certificates the chain accepts.
+    """
+
+    service: str
+    normalization: str
+    providers: str
+    peers: str
+
+    def can_enforce(self, current: ChainFeatures, *, has_permissions: bool) -> bool:
+        """Return whether this chain can enforce the rules that were made for the current one."""
+        return (
+            (self.normalization == current.normalization or not has_permissions)
+            and current.providers in ("", self.providers)
+            and self.peers in ("", current.peers)  # the rules no longer restrict a peer that has been removed
+        )
+
+    def resource_name(self, word: str) -> str:
+        """Return the name of one of the chain's resources."""
+        return "~".join((word, *self))
+
+
+def digest(*parts: bytes) -> str:
+    """Return a short text that is the same in every process for the same parts; empty for no parts."""
+    hashed = b"".join([len(part).to_bytes(4) + part for part in parts])
+    return hashlib.blake2b(hashed, digest_size=6).hexdigest() if parts else ""
+
+
+def chains_by_service(names: Iterable[str]) -> dict[str, list[ChainFeatures]]:
+    """Return the filter chains that have resources with these names. Other names are ignored."""
+    found: dict[str, list[ChainFeatures]] = {}
+    for chain in sorted({*filter(None, map(_features_in, names))}):
+        found.setdefault(chain.service, []).append(chain)
+    return found
+
+
+def _features_in(name: str) -> ChainFeatures | None:
+    """Return the features in the name of a chain's resource; None for any other name."""
+    word, _, rest = name.partition("~")
+    parts = rest.rsplit("~", len(ChainFeatures._fields) - 1)
+    is_ours = word in (_INTENTIONS, _LATER_DENIES) and len(parts) == len(ChainFeatures._fields)
+    return ChainFeatures(*parts) if is_ours else None
+
+
+def intention_filters(chain: ChainFeatures) -> list[Message]:
+    """Return the HTTP filters that apply intentions. L{add_rules} adds the resources that they name."""
+    names = map(chain.resource_name, (_INTENTIONS, _LATER_DENIES))
+    return [*({"name": name, "config_discovery": _SOURCE} for name in names), _ENFORCE]
+
+
+def start_of_filter(filters: list[Message], position: int) -> int:
+    """Return the position of a filter, or of the shadow rules that belong to it. No filter may come between them."""
+    while position and _features_in(filters[position - 1].get("name", "")):
+        position -= 1
+    return position
+
+
+def add_rules(out: Output, chain: ChainFeatures, rules: Message, *, has_permissions: bool) -> None:
+    """Add the resources for a chain that can enforce these rules."""
+    _add_resource(out, chain.resource_name(_INTENTIONS), _PERMISSIONS if has_permissions else _INTENTIONS, rules)
+    _add_resource(out, chain.resource_name(_LATER_DENIES), _LATER_DENIES, _ALLOW_ALL)
+
+
+def add_later_denies(out: Output, chain: ChainFeatures, rules: Message = _DENY_ALL) -> None:
+    """Let an old chain keep its last rules, and also deny all that these rules deny."""
+    out.keep(FILTER, chain.resource_name(_INTENTIONS))
+    _add_resource(out, chain.resource_name(_LATER_DENIES), _LATER_DENIES, rules)
+
+
+def _add_resource(out: Output, name: str, word: str, rules: Message) -> None:
+    config = typed("HttpRBAC", shadow_rules=rules, shadow_rules_stat_prefix=f"{word}_")
+    # An error must be raised here, and cost the chain. A listener would wait for ever for a resource that is left out.
+    out.add(FILTER, prebuilt("FilterConfig", {"name": name, "typed_config": config}), authorizes=True)

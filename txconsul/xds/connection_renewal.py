@@ -1,0 +1,91 @@
+"""
+Replaces a proxy's HTTP/2 connections through mesh gateways after an instance behind them has failed or gone.
+
+A gateway chooses an instance for each connection, so only a new connection leaves that instance. But each long stream
+keeps its old connection open, and that counts against the limits of each gateway. So connections are replaced only
+twice after a failure: soon, and once more in case the gateway has heard of it later.
+
+Envoy opens new connections when a cluster changes, and completes the requests on the old ones. So a replacement is a
+new value in the cluster's metadata. The last value names the healthy instances. A restarted agent therefore sends the
+value that Envoy has, unless the instances have changed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from math import inf
+
+from txconsul.xds.envoy_protobuf import CLUSTER, declare, encode_message
+from txconsul.xds.resource import Resource, Resources, resource_content
+
+declare("""
+Cluster: 25 metadata Metadata
+Metadata: 1 filter_metadata map Struct
+""")
+
+#: The time that a gateway gets to hear of a failure, before the first replacement.
+FIRST_SECONDS = 2
+#: The shortest time between two replacements. With the first delay, it gives the 30 seconds of the manual.
+INTERVAL_SECONDS = 28
+
+
+@dataclass
+class _Renewal:
+    """
+    The state of one cluster.
+
+    @ivar healthy: the healthy instances behind its gateways.
+    @ivar value: what its metadata has now.
+    @ivar encoded: the version of the cluster without that value, and the cluster with it.
+    """
+
+    healthy: frozenset[str]
+    value: str
+    failed_at: float = -inf
+    replaced_at: float = -inf
+    due_at: float = inf
+    encoded: tuple[str, Resource] | None = None
+
+    def update(self, healthy: frozenset[str], now: float) -> None:
+        """Note the healthy instances, and change the value if a replacement is due."""
+        if healthy is not self.healthy and not healthy >= self.healthy:
+            self.failed_at = now
+            self.due_at = min(self.due_at, max(now + FIRST_SECONDS, self.replaced_at + INTERVAL_SECONDS))
+        self.healthy = healthy
+        if now >= self.due_at:
+            is_last = now >= self.failed_at + INTERVAL_SECONDS
+            self.value, self.encoded = _digest(healthy) if is_last else f"at {now}", None
+            self.replaced_at, self.due_at = now, inf if is_last else now + INTERVAL_SECONDS
+
+    def with_value(self, cluster: Resource) -> Resource:
+        """Return the cluster with the value in its metadata. Protobuf merges the appended field with a user's own."""
+        if self.encoded is None or self.encoded[0] != cluster.version:
+            field = encode_message("Cluster", metadata={"filter_metadata": {"txconsul": {"connections": self.value}}})
+            self.encoded = cluster.version, cluster.with_content(resource_content(cluster) + field)
+        return self.encoded[1]
+
+
+def _digest(instances: frozenset[str]) -> str:
+    return hashlib.blake2b("\n".join(sorted(instances)).encode(errors="replace"), digest_size=8).hexdigest()
+
+
+class ConnectionRenewals:
+    """The clusters of one Envoy that use HTTP/2 through mesh gateways, and whose instances' health is known."""
+
+    def __init__(self) -> None:
+        self._renewals: dict[str, _Renewal] = {}
+
+    def apply(self, resources: Resources, now: float) -> Resources:
+        """Return the resources of a new configuration, in which those clusters have their present values."""
+        earlier, self._renewals, changed = self._renewals, {}, {}
+        for name, cluster in resources[CLUSTER].items():
+            if (healthy := cluster.healthy_behind) is not None:
+                renewal = self._renewals[name] = earlier.get(name) or _Renewal(healthy, _digest(healthy))
+                renewal.update(healthy, now)
+                changed[name] = renewal.with_value(cluster)
+        return {**resources, CLUSTER: {**resources[CLUSTER], **changed}} if changed else resources
+
+    def next_change(self) -> float:
+        """Return the time at which L{apply} must be called again; infinite if there is none."""
+        return min((renewal.due_at for renewal in self._renewals.values()), default=inf)
