@@ -24,6 +24,7 @@ class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):
     @ivar use_cache: answer from the agent's cache. Results that are not refreshed in the background are at most
         C{cache_max_age} seconds old; 0 for the default of that cache.
     @ivar a_record_limit: addresses in a response; 0 for no limit.
+    @ivar use_weights: choose the addresses of a service by the weights of its instances.
     @ivar udp_answer_limit: records in a small UDP response.
     @ivar dual_stack: whether virtual names also have IPv6 addresses.
     @ivar soa_minimum: seconds that resolvers may cache negative responses.
@@ -42,6 +43,7 @@ class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):
     use_cache: bool = False
     cache_max_age: float = 0.0
     a_record_limit: int = 0
+    use_weights: bool = False
     udp_answer_limit: int = 3
     enable_truncate: bool = False
     disable_compression: bool = False

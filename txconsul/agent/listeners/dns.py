@@ -72,6 +72,7 @@ def dns_settings(configuration: AgentConfiguration) -> DNSSettings:
         use_cache=settings.use_cache,
         cache_max_age=settings.cache_max_age,
         a_record_limit=settings.a_record_limit,
+        use_weights=settings.use_weights,
         udp_answer_limit=settings.udp_answer_limit,
         enable_truncate=settings.enable_truncate,
         disable_compression=settings.disable_compression,

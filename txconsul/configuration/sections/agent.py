@@ -331,6 +331,7 @@ class DNS(Section, frozen=True, kw_only=True):
     allow_stale: bool = setting("Let any server answer DNS queries, not only the leader.", "DNSAllowStale", True)
     max_stale: float = setting("Maximum staleness of an answer from a follower.", "DNSMaxStale", "87600h")
     a_record_limit: int = setting("Maximum number of A or AAAA records in an answer; 0: all.", "DNSARecordLimit", 0)
+    use_weights: bool = setting("Choose the A and AAAA records of a service by the `Weights` of its instances.")
     udp_answer_limit: int = setting("Maximum number of records in an answer over UDP.", "DNSUDPAnswerLimit", 3)
     disable_compression: bool = setting("Do not compress names in answers.", "DNSDisableCompression")
     enable_truncate: bool = setting("Set the TC bit in answers from which records are left out.", "DNSEnableTruncate")
