@@ -376,6 +376,8 @@ class ExampleTests(SynchronousTestCase):
             read = re.findall(r'(?:flags\[|required_flag\()"([\w-]+)"', source) + re.findall("print_(verbose)", source)
             used[name] = {flag.name for flag in FLAGS[name] if flag.key in read or flag in HTTP_FLAGS}
         used["connect", "proxy"] |= {"sidecar-for", "proxy-id"}  # the code for Envoy reads them
+        for name in ("proxy", "upstreams"):  # here they end before their output; see test_troubleshoot.py
+            used["troubleshoot", name].add("format")
         missing = [
             f"{' '.join(name)} -{flag.name}"
             for name, flags in FLAGS.items()

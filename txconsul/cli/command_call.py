@@ -19,7 +19,7 @@ from txconsul.cli.arguments import TOLERANT, Arguments, CommandLine, SurplusWord
 from txconsul.cli.control_characters import escaped_text
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.errors import TxconsulError
-from txconsul.language.go.flags import Flag, FlagError, HelpRequested, Parsed, defaults_text, parse
+from txconsul.language.go.flags import STRING, Flag, FlagError, HelpRequested, Parsed, defaults_text, parse
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import APIClient
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 #: Bytes of lines that are written at once.
 _BUFFER_BYTES_MAX = 1 << 16
+
+#: The flag of each command that reads. See L{Call.wants_json} and L{Call.print_json}.
+FORMAT_FLAG = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
 
 Connect = Callable[["ClientSettings"], "APIClient"]
 
@@ -112,6 +115,22 @@ class Call:
             if buffer:
                 self.print(b"\n".join(buffer), raw=raw)
 
+    def print_json(self, document: object, *, implied: Iterable[str] = ()) -> None:
+        """
+        Write a JSON document, which must be the command's only output, to standard output.
+
+        @param document: an iterator becomes an array, and is written as its elements come. If it raises an error, the
+            array stays open, so that no reader takes it for complete.
+        @param implied: the flags that only add to the text what the document always has. They get a warning.
+        """
+        import json
+
+        self.warn_ignored("with -format=json, which implies it", *implied)
+        if isinstance(document, Iterator):
+            self.print_lines(_array_lines(map(json.dumps, document)), raw=True)
+        else:
+            self.print(json.dumps(document, indent=4), raw=True)
+
     def print_error(self, text: str) -> None:
         """Write a string and a newline to standard error."""
         write_line(self._stderr, text)
@@ -188,6 +207,15 @@ class Call:
 
     def _warn(self, text: str) -> None:
         self.log("WARN", "consul-api", text)
+
+
+def _array_lines(elements: Iterable[str]) -> Iterator[str]:
+    """Yield the lines of a JSON array, one for each encoded element."""
+    previous = ""
+    for element in elements:
+        yield f"    {previous}," if previous else "["
+        previous = element
+    yield f"    {previous}\n]" if previous else "[]"
 
 
 def write_line(stream: BinaryIO, text: str | bytes, *, raw: bool = False) -> None:

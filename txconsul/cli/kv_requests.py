@@ -50,6 +50,11 @@ def list_entries(client: APIClient, prefix: str) -> Iterator[KeyAndValue]:
     return _decode_entries(_read(client, prefix, {"recurse": ""}))
 
 
+def api_entries(client: APIClient, key: str, *, recurse: bool) -> Iterator[dict[str, Any]]:
+    """Return one key, or all keys with a prefix, with the fields of the API, as they arrive."""
+    return _response_items(_read(client, key, {"recurse": ""} if recurse else {}))
+
+
 def keys(client: APIClient, prefix: str, separator: str) -> Iterator[str]:
     """The names of keys with a prefix, cut after the first separator behind the prefix, as they arrive."""
     params = {"keys": "", **({"separator": separator} if separator else {})}

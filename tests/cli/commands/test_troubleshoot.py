@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.real.process import own_address
+from txconsul.cli.commands.troubleshoot import ports
 from txconsul.cli.commands.troubleshoot.checks import STATISTICS
 
 VALID = {"valid_from": "2020-01-01T00:00:00Z", "expiration_time": "2999-01-01T00:00:00Z"}
@@ -85,6 +86,24 @@ class TroubleshootTests(SynchronousTestCase):
         self.assertEqual(request.url, "http://127.0.0.9:1/config_dump")
         self.assertNotIn("secret", repr(request))
 
+    def test_upstreamsAsJSON(self) -> None:
+        """The document has the explicit upstreams, and those of the transparent proxy."""
+        transparent = [
+            {"IPs": ["10.0.0.1", "240.0.0.1"], "Virtual": True, "ClusterNames": ["db"]},
+            {"IPs": ["10.0.0.2"], "Virtual": False, "ClusterNames": ["direct"]},
+        ]
+        self.assertEqual(
+            json.loads(self.run_command("upstreams", "-format=json")),
+            {"Upstreams": ["busy", "prepared_query:near"], "UpstreamIPs": transparent},
+        )
+
+    def test_checksAsJSON(self) -> None:
+        """The document marks the checks that have failed."""
+        checks = json.loads(self.run_command("proxy", "-format=json", "-upstream-ip=240.0.0.2"))
+        succeeded = {check["Message"]: check["Success"] for check in checks}
+        self.assertIs(succeeded['No listener for upstream "240.0.0.2"'], False)
+        self.assertIn(True, succeeded.values())
+
     def test_addresses(self) -> None:
         """An address selects its filter chain."""
         for address, line in (
@@ -130,6 +149,14 @@ class TroubleshootTests(SynchronousTestCase):
 
 class PortsTests(SynchronousTestCase):
     """C{troubleshoot ports}."""
+
+    def test_json(self) -> None:
+        """The document says of each port whether it is open."""
+        self.patch(ports, "_is_open", lambda host, port: port == 2)
+        outcome = invoke("troubleshoot", "ports", "-format=json", "-host=a", "-ports=1,2")
+        self.assertEqual(
+            json.loads(outcome.out), [{"Host": "a", "Port": 1, "Open": False}, {"Host": "a", "Port": 2, "Open": True}]
+        )
 
     def test_openAndClosed(self) -> None:
         """The results are in the order of the ports. The host may come from a URL in the environment."""

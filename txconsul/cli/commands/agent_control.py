@@ -6,7 +6,7 @@ from typing import Any
 
 from txconsul.cli.api_client import APIClient, ApiError, APIResponse
 from txconsul.cli.arguments import TOLERANT, Arguments
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS
@@ -15,7 +15,7 @@ from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, STRING, Flag
 
 
-@command(*CLIENT_FLAGS)
+@command(FORMAT_FLAG, *CLIENT_FLAGS)
 def info(call: Call) -> None:
     """
     Usage: txconsul info [options]
@@ -28,6 +28,9 @@ def info(call: Call) -> None:
     stats: object = response.get("Stats") if isinstance(response, dict) else None
     if not isinstance(stats, dict):
         raise Failed("Agent response did not contain 'Stats' key")
+    if call.wants_json():
+        call.print_json(stats)
+        return
     for name, values in sorted(stats.items()):
         call.print(f"{name}:")
         if not isinstance(values, dict):
@@ -114,6 +117,7 @@ def _refuse_service_name(call: Call) -> None:
     Flag("disable", BOOL, "Switch maintenance mode off."),
     Flag("reason", STRING, "Text for the check that marks the maintenance. Only with -enable."),
     Flag("service", STRING, "ID of a service, instead of the whole node."),
+    FORMAT_FLAG,
     *CLIENT_FLAGS,
     arguments=TOLERANT._replace(loose_flag="service"),
     check_surplus=_refuse_service_name,
@@ -140,6 +144,8 @@ def maint(call: Call) -> None:
         raise Failed("Reason may only be provided with -enable")
     if service and not enable and not disable:
         raise Failed("Service requires either -enable or -disable")
+    if call.wants_json() and (enable or disable):
+        raise Failed("-format=json can only be used without -enable and -disable")
     client = call.client()
     if not enable and not disable:
         _show_maintenance(call, client)
@@ -156,6 +162,9 @@ def _show_maintenance(call: Call, client: APIClient) -> None:
     config = client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").fields().get("Config")
     name = config.get("NodeName", "") if isinstance(config, dict) else ""
     checks = client.call("GET", "/v1/agent/checks", error_prefix="Error getting checks").fields()
+    if call.wants_json():
+        call.print_json([check for id, check in sorted(checks.items()) if id == _NODE or id.startswith(_SERVICE)])
+        return
     for id, check in sorted(checks.items()):
         if id == _NODE:
             call.print(f"Node:\n  Name:   {name}\n  Reason: {check.get('Notes', '')}\n")

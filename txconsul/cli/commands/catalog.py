@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from txconsul.cli.api_client import APIClient, Params
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.http_flags import CLIENT_FLAGS, HTTP_FLAGS, PARTITION_FLAG, SERVER_FLAGS
 from txconsul.cli.input_data import load_text
@@ -20,7 +20,7 @@ def _node_meta(call: Call) -> Params:
     return {"node-meta": [f"{key}:{value}" for key, value in pairs.items()]} if pairs else {}
 
 
-@command(*CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
+@command(FORMAT_FLAG, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
 def datacenters(call: Call) -> None:
     """
     Usage: txconsul catalog datacenters [options]
@@ -29,6 +29,9 @@ def datacenters(call: Call) -> None:
     """
     client = call.client()
     names = client.call("GET", "/v1/catalog/datacenters", error_prefix="Error listing datacenters").json()
+    if call.wants_json():
+        call.print_json(names or [])
+        return
     for name in names if isinstance(names, list) else ():
         call.print(str(name))
 
@@ -36,6 +39,7 @@ def datacenters(call: Call) -> None:
 @command(
     Flag("detailed", BOOL, "Show whole IDs, tagged addresses and metadata too."),
     Flag("filter", STRING, "Filter expression; @ and the name of a file with it, or - for standard input."),
+    FORMAT_FLAG,
     Flag("near", STRING, "Sort by the round trip time from this node; _agent stands for the node of the agent."),
     Flag("node-meta", KEY_VALUES, "Only nodes with this metadata, `key=value`. May be repeated."),
     Flag("service", STRING, "Only nodes that run the service with this `name`."),
@@ -72,10 +76,12 @@ def nodes(call: Call) -> None:
     node_list = _nodes_of_service(client, service, params) if service else _all_nodes(client, params)
     if not node_list:
         call.print_error("No nodes match the given query - try expanding your search.")
-        return
-    detailed = call.flags["detailed"]
-    header = ["Node", "ID", "Address", "DC", *(["TaggedAddresses", "Meta"] if detailed else [])]
-    call.print(table([header, *(_node_row(node, detailed) for node in node_list)]))
+    if call.wants_json():
+        call.print_json(node_list, implied=["detailed"])
+    elif node_list:
+        detailed = call.flags["detailed"]
+        header = ["Node", "ID", "Address", "DC", *(["TaggedAddresses", "Meta"] if detailed else [])]
+        call.print(table([header, *(_node_row(node, detailed) for node in node_list)]))
 
 
 def _load_filter(call: Call) -> str:
@@ -89,15 +95,15 @@ def _all_nodes(client: APIClient, params: Params) -> Sequence[Mapping[str, objec
 
 def _nodes_of_service(client: APIClient, service: str, params: Params) -> Sequence[Mapping[str, object]]:
     path, error_prefix = api_path("/v1/catalog/service", service), "Error listing nodes for service"
-    instances = client.call("GET", path, params, error_prefix=error_prefix).objects()
-    return [{**instance, "Meta": instance.get("NodeMeta")} for instance in instances]
+    return client.call("GET", path, params, error_prefix=error_prefix).objects()
 
 
 def _node_row(node: Mapping[str, object], detailed: bool) -> list[str]:
     id = str(node.get("ID") or "")
     row = [str(node.get("Node", "")), id, str(node.get("Address", "")), str(node.get("Datacenter", ""))]
     if detailed:
-        return [*row, _format_pairs(node.get("TaggedAddresses")), _format_pairs(node.get("Meta"))]
+        meta = node.get("NodeMeta", node.get("Meta"))  # an instance of a service has the first name
+        return [*row, _format_pairs(node.get("TaggedAddresses")), _format_pairs(meta)]
     dash = id.find("-")
     row[1] = id[:dash] if dash > 0 else id
     return row
@@ -108,6 +114,7 @@ def _format_pairs(value: object) -> str:
 
 
 @command(
+    FORMAT_FLAG,
     Flag("node", STRING, "Only services of the node with this `id or name`."),
     Flag("node-meta", KEY_VALUES, "Only services of nodes with this metadata, `key=value`. May be repeated."),
     Flag("tags", BOOL, "Show the tags beside each service, separated by commas."),
@@ -135,13 +142,15 @@ def services(call: Call) -> None:
     tags_by_service = _services_of_node(client, node, params) if node else _all_services(client, params)
     if not tags_by_service:
         call.print_error("No services match the given query - try expanding your search.")
-        return
-    if not call.flags["tags"]:
-        for name in sorted(tags_by_service):
+    names = sorted(tags_by_service)
+    if call.wants_json():
+        call.print_json({name: sorted(set(tags_by_service[name])) for name in names} if call.flags["tags"] else names)
+    elif not call.flags["tags"]:
+        for name in names:
             call.print(name)
-        return
-    lines = (f"{name}\t{','.join(sorted(tags))}" for name, tags in sorted(tags_by_service.items()))
-    call.print(align(to_bytes("\n".join(lines) + "\n")).strip())
+    elif names:
+        lines = (f"{name}\t{','.join(sorted(tags_by_service[name]))}" for name in names)
+        call.print(align(to_bytes("\n".join(lines) + "\n")).strip())
 
 
 def _all_services(client: APIClient, params: Params) -> dict[str, list[str]]:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, TENANCY_FLAGS
 from txconsul.cli.tables import table
@@ -95,7 +94,7 @@ def _write_entry(client: APIClient, entry: Mapping[str, object]) -> None:
 
 _LIST_FLAGS = (
     Flag("filter", STRING, "Filter expression."),
-    Flag("format", STRING, "Output format: pretty or json.", default="pretty"),
+    FORMAT_FLAG,
     *CLIENT_FLAGS,
     *SERVER_FLAGS,
     *(flag for flag in TENANCY_FLAGS if flag.name == "partition"),
@@ -135,10 +134,10 @@ def _list(call: Call, what: str, heading: str, peers: Callable[[dict[str, Any]],
     services = client.call("GET", f"/v1/{what}-services", error_prefix=f"Error reading {what} services").objects()
     if call.flags["filter"]:
         services = _apply_filter(services, call.flags["filter"], what)
-    if not services:
+    if wants_json:
+        call.print_json(services)
+    elif not services:
         call.print(f"No {what} services found")
-    elif wants_json:
-        call.print(json.dumps(services, indent=4, ensure_ascii=False))
     else:
         call.print(table([("Service", heading), *((str(row.get("Service")), peers(row)) for row in services)]))
 

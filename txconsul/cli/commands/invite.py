@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.files import secret_file
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
@@ -19,7 +19,6 @@ from txconsul.language.go.quote import quote
 from txconsul.net.os_errors import file_error
 
 _PATH = "/v1/invitation"
-_FORMAT = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
 _SECOND = 1_000_000_000
 
 
@@ -43,7 +42,7 @@ _SECOND = 1_000_000_000
     ),
     Flag("description", STRING, 'What the invitation is for. "invite list" shows it.'),
     Flag("output", STRING, "Write the invitation to this `file` with mode 0600, instead of printing it."),
-    _FORMAT,
+    FORMAT_FLAG,
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
     arguments=0,
@@ -150,7 +149,7 @@ def _expiry(invitation: Mapping[str, object]) -> str:
     return re.sub(r"\.\d+", "", str(invitation.get("ExpirationTime")))
 
 
-@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
+@command(FORMAT_FLAG, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
 def list_(call: Call) -> None:
     """
     Usage: txconsul invite list [options]
@@ -161,7 +160,7 @@ def list_(call: Call) -> None:
     as_json = call.wants_json()
     invitations = call.client().call("GET", "/v1/invitations", error_prefix="Error listing invitations").objects()
     if as_json:
-        call.print(json.dumps(invitations, indent=4))
+        call.print_json(invitations)
     elif invitations:
         head = ("ID", "Role", "Datacenter", "Used", "Expires", "Takeover", "Description")
         call.print(table([head, *map(_row, sorted(invitations, key=_expiry))]))

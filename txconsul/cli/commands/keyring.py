@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
@@ -28,6 +28,7 @@ _CHANGES = {
     Flag("list-primary", BOOL, "List the keys that agents encrypt with."),
     Flag("relay-factor", INT, f"Send each answer also through so many other agents, up to {_RELAY_FACTOR_MAX}."),
     Flag("local-only", BOOL, "With -list: ask only the agent's own datacenter."),
+    FORMAT_FLAG,
     *CLIENT_FLAGS,
 )
 def run(call: Call) -> int | None:
@@ -65,6 +66,8 @@ def run(call: Call) -> int | None:
 
 
 def _change_keyring(call: Call, flag: str, params: Mapping[str, str]) -> None:
+    if call.wants_json():
+        raise Failed("-format=json can only be used with -list or -list-primary")
     method, text = _CHANGES[flag]
     client = call.client()
     call.print(f"==> {text}")
@@ -72,10 +75,14 @@ def _change_keyring(call: Call, flag: str, params: Mapping[str, str]) -> None:
 
 
 def _list_keys(call: Call, text: str, column: str, params: Mapping[str, str]) -> None:
-    client = call.client()
-    call.print(f"==> {text}")
+    as_json, client = call.wants_json(), call.client()
+    (call.print_error if as_json else call.print)(f"==> {text}")
     local = {"local-only": "true"} if call.flags["local-only"] else {}
     pools = client.call("GET", "/v1/operator/keyring", {**params, **local}, error_prefix="error").objects()
+    if as_json:
+        left_out = "Keys" if call.flags["list-primary"] else None
+        call.print_json([{name: value for name, value in pool.items() if name != left_out} for pool in pools])
+        return
     for pool in pools:
         call.print(_pool_text(pool, column))
 

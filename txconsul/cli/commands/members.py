@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.arguments import ADDRESSES, Arguments
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.http_flags import CLIENT_FLAGS, PARTITION_FLAG
 from txconsul.cli.tables import table
@@ -30,17 +30,19 @@ _NOT_PERMITTED = "The token may not see any member. It needs the permission node
 
 
 class _Member(NamedTuple):
-    """A member of the gossip pool, as the table shows it."""
+    """A member of the gossip pool, as the table shows it, and with its C{fields} from the API."""
 
     name: str
     address: str
     status: str
     tags: dict[str, str]
+    fields: Mapping[str, object]
 
 
 @command(
     Flag("detailed", BOOL, "Show all tags of each member."),
     Flag("filter", STRING, "Filter expression."),
+    FORMAT_FLAG,
     Flag(
         "segment", STRING, "Only members of this segment. Only Consul Enterprise has segments.", default=_ALL_SEGMENTS
     ),
@@ -61,12 +63,16 @@ def members(call: Call) -> int | None:
 
       Exit status 2 means that no member matches.
     """
-    member_list = _fetch_members(call)
+    as_json = call.wants_json()
+    member_list = sorted(_fetch_members(call), key=_sort_key)
+    if as_json:
+        call.print_json([member.fields for member in member_list], implied=["detailed"])
     if not member_list:
         if call.flags["status"] == _ANY and not call.flags["filter"]:  # the agent itself is always a member
             call.print_error(_why_no_wan_members(call) if call.flags["wan"] else _NOT_PERMITTED)
         return _NONE_FOUND
-    member_list.sort(key=_sort_key)
+    if as_json:
+        return None
     detailed = call.flags["detailed"]
     header = ["Node", "Address", "Status"]
     header += ["Tags"] if detailed else ["Type", "Build", "Protocol", "DC", "Partition", "Segment"]
@@ -101,8 +107,8 @@ def _fetch_members(call: Call) -> list[_Member]:
     if call.flags["filter"]:
         params["filter"] = call.flags["filter"]
     members = [
-        _Member(str(member.get("Name", "")), _address(member), _status(member), _tags(member.get("Tags"), segment))
-        for member in client.call("GET", "/v1/agent/members", params, error_prefix="Error retrieving members").objects()
+        _Member(str(one.get("Name", "")), _address(one), _status(one), _tags(one.get("Tags"), segment), one)
+        for one in client.call("GET", "/v1/agent/members", params, error_prefix="Error retrieving members").objects()
     ]
     return [member for member in members if pattern is None or pattern.search(member.status)]
 

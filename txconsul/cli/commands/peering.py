@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.commands.acl.format import go_time
 from txconsul.cli.http_flags import CLIENT_FLAGS, PARTITION_FLAG
 from txconsul.cli.tables import table
@@ -18,7 +18,6 @@ _PATH = "/v1/peering"
 #: The start of messages about wrong settings; C{establish} and C{delete} have another one in Consul too.
 _CONNECTING = "Error connect to Consul agent: "
 _NAME = Flag("name", STRING, "Name of the other cluster in this one. Required.")
-_FORMAT = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
 _META = Flag("meta", KEY_VALUES, "Metadata of the peering, as key=value. May be repeated.")
 #: A peering belongs to the agent's datacenter, so there is no -datacenter and no -stale.
 _AGENT_FLAGS = (*CLIENT_FLAGS, PARTITION_FLAG)
@@ -76,7 +75,7 @@ def _services(peering: dict[str, Any], direction: str) -> list[str]:
     return list((peering.get("StreamStatus") or {}).get(f"{direction}Services") or ())
 
 
-@command(_FORMAT, *_AGENT_FLAGS)
+@command(FORMAT_FLAG, *_AGENT_FLAGS)
 def list_(call: Call) -> None:
     """
     Usage: txconsul peering list [options]
@@ -109,7 +108,7 @@ def list_(call: Call) -> None:
     call.print(table([("Name", "State", "Imported Svcs", "Exported Svcs", "Meta"), *rows]))
 
 
-@command(_NAME, _FORMAT, *_AGENT_FLAGS)
+@command(_NAME, FORMAT_FLAG, *_AGENT_FLAGS)
 def read(call: Call) -> None:
     """
     Usage: txconsul peering read [options] -name=NAME
@@ -174,7 +173,7 @@ def _to_the_second(time: str) -> str:
         STRING,
         "Addresses of the servers for the other cluster, instead of their own: HOST:PORT, separated by commas.",
     ),
-    _FORMAT,
+    FORMAT_FLAG,
     *_AGENT_FLAGS,
 )
 def generate_token(call: Call) -> None:
@@ -241,7 +240,7 @@ def delete(call: Call) -> None:
     call.print(f"Successfully submitted peering connection, {name}, for deletion")
 
 
-@command(_NAME, _FORMAT, *_AGENT_FLAGS)
+@command(_NAME, FORMAT_FLAG, *_AGENT_FLAGS)
 def exported_services(call: Call) -> None:
     """
     Usage: txconsul peering exported-services [options] -name=NAME

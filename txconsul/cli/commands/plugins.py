@@ -9,8 +9,7 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from txconsul import plugins
-from txconsul.cli.command_call import Call, command
-from txconsul.language.go.flags import STRING, Flag
+from txconsul.cli.command_call import FORMAT_FLAG, Call, command
 
 
 class _Row(NamedTuple):
@@ -22,7 +21,7 @@ class _Row(NamedTuple):
     problem: str
 
 
-@command(Flag("format", STRING, "Output format, {pretty|json}.", default="pretty"), arguments=0)
+@command(FORMAT_FLAG, arguments=0)
 def run(call: Call) -> int:
     """
     Usage: txconsul plugins [options]

@@ -7,7 +7,7 @@ from typing import Any
 
 from txconsul.cli.api_client import APIClient
 from txconsul.cli.arguments import Arguments
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS
@@ -23,6 +23,7 @@ _USAGE = "One or two node names must be specified\n"
 
 @command(
     Flag("wan", BOOL, "Compare servers of all datacenters instead of nodes of one."),
+    FORMAT_FLAG,
     *CLIENT_FLAGS,
     arguments=Arguments(2, too_many=_USAGE, status=SHOW_HELP),
 )
@@ -56,6 +57,9 @@ def run(call: Call) -> int | None:
     first, second = positions
     if not have_same_dimensions(first, second):
         raise Failed(f"The coordinates of {nodes[0]} and {nodes[1]} have different numbers of dimensions")
+    if call.wants_json():
+        call.print_json({"Source": nodes[0], "Destination": nodes[1], "RTT": distance(first, second), "WAN": wan})
+        return None
     call.print(
         f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {distance(first, second) / MILLISECOND:.3f} ms"
         f" (using {'WAN' if wan else 'LAN'} coordinates)"

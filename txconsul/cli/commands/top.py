@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.tables import table
 from txconsul.language.duration import SECOND
@@ -94,6 +94,7 @@ def _can_clear(call: Call) -> bool:
         "How long requests are counted for one table: whole seconds, 60s at most.",
         default=_INTERVAL,
     ),
+    FORMAT_FLAG,
     Flag("once", BOOL, "Print the tables once, and end."),
     arguments=0,
 )
@@ -105,16 +106,21 @@ def run(call: Call) -> None:
       second, blocking queries that wait, and CPU time. It also names the tokens
       that exceed a rate limit of the agent. The tables are renewed until the
       command is interrupted. The token needs operator:read.
+
+      With -format=json, it prints the counts of one interval, and ends.
     """
     interval, part = divmod(call.flags["interval"], SECOND)
     if part or not 1 <= interval <= COUNTED_SECONDS_MAX:
         raise Failed(f"-interval must be whole seconds from 1s to {COUNTED_SECONDS_MAX}s")
-    client = call.client()
+    as_json, client = call.wants_json(), call.client()
     clear = _CLEAR if not call.flags["once"] and _can_clear(call) else ""
     while True:
         counts = client.call(
             "GET", "/v1/txconsul/requests", {"seconds": str(interval)}, error_prefix="Error counting the requests"
         ).fields()
+        if as_json:
+            call.print_json(counts)
+            return
         # The tables have escaped their cells, and the code that clears the screen must stay.
         call.print(clear + tables(counts) + ("" if clear or call.flags["once"] else "\n"), raw=bool(clear))
         if call.flags["once"]:

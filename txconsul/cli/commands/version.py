@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from txconsul import CONSUL_VERSION, RELEASE_DATE, __version__
-from txconsul.cli.command_call import Call, command
-from txconsul.language.go.flags import STRING, Flag
+from txconsul.cli.command_call import FORMAT_FLAG, Call, command
 
 #: Versions of Consul's protocol: the default, the oldest and the newest.
 _DEFAULT, _MIN, _MAX = 2, 2, 3
 
 
-@command(Flag("format", STRING, "Output format, {pretty|json}.", default="pretty"))
+@command(FORMAT_FLAG)
 def run(call: Call) -> None:
     """
     Usage: txconsul version [options]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from txconsul.cli.command_call import Call, Failed, command, failing
-from txconsul.cli.commands.acl.format import FORMAT, META, auth_method_lines, show_all, show_auth_method
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
+from txconsul.cli.commands.acl.format import META, auth_method_lines, show_all, show_auth_method
 from txconsul.cli.commands.acl.object_requests import AUTH_METHOD, changed_fields
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import decode_json, load_text
@@ -24,7 +24,7 @@ _FIELD_FLAGS = (
     Flag("kubernetes-ca-cert", STRING, "Authority of the Kubernetes API, as PEM, or @ and the name of a file with it."),
     Flag("kubernetes-host", STRING, "Address of the Kubernetes API."),
     Flag("kubernetes-service-account-jwt", STRING, "Token of a service account that may review other tokens."),
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *HTTP_WRITE_FLAGS,
 )
@@ -65,7 +65,7 @@ def _load_config(call: Call, error_prefix: str) -> Mapping[str, object]:
     return config
 
 
-@command(FORMAT, META, *HTTP_FLAGS)
+@command(FORMAT_FLAG, META, *HTTP_FLAGS)
 def list_(call: Call) -> None:
     """
     Usage: txconsul acl auth-method list [options]
@@ -75,7 +75,7 @@ def list_(call: Call) -> None:
     show_all(call, AUTH_METHOD.list_all(call.client()), auth_method_lines, "Name")
 
 
-@command(_NAME, FORMAT, META, *HTTP_FLAGS)
+@command(_NAME, FORMAT_FLAG, META, *HTTP_FLAGS)
 def read(call: Call) -> None:
     """
     Usage: txconsul acl auth-method read [options]

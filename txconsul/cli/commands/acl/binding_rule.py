@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.acl.format import FORMAT, META, binding_rule_lines, show, show_all
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
+from txconsul.cli.commands.acl.format import META, binding_rule_lines, show, show_all
 from txconsul.cli.commands.acl.object_requests import BINDING_RULE, changed_fields
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
@@ -15,13 +15,15 @@ _FIELD_FLAGS = (
     Flag("bind-vars", KEY_VALUES, "A variable of a templated policy, `NAME=VALUE`."),
     Flag("description", STRING, "What the rule is for."),
     Flag("selector", STRING, "Expression over the auth method's variables: the logins that the rule is for."),
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *HTTP_WRITE_FLAGS,
 )
 
 
-@command(Flag("method", STRING, "List only the rules of the auth method with this name."), FORMAT, META, *HTTP_FLAGS)
+@command(
+    Flag("method", STRING, "List only the rules of the auth method with this name."), FORMAT_FLAG, META, *HTTP_FLAGS
+)
 def list_(call: Call) -> None:
     """
     Usage: txconsul acl binding-rule list [options]
@@ -31,7 +33,7 @@ def list_(call: Call) -> None:
     show_all(call, BINDING_RULE.list_all(call.client(), authmethod=call.flags["method"]), binding_rule_lines, "ID")
 
 
-@command(_ID, FORMAT, META, *HTTP_FLAGS)
+@command(_ID, FORMAT_FLAG, META, *HTTP_FLAGS)
 def read(call: Call) -> None:
     """
     Usage: txconsul acl binding-rule read [options]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from txconsul.cli.arguments import Arguments
-from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.acl.format import FORMAT, show, token_lines
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
+from txconsul.cli.commands.acl.format import show, token_lines
 from txconsul.cli.commands.acl.object_requests import call_api
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import AGENT_ONLY_FLAGS, CLIENT_FLAGS, HTTP_WRITE_FLAGS, TENANCY_FLAGS
@@ -23,7 +23,7 @@ def _read_secret(call: Call, name: str) -> str:
         raise Failed(f"{error_prefix}: Failed to read file: {reason}") from None
 
 
-@command(FORMAT, *HTTP_WRITE_FLAGS, arguments=1)
+@command(FORMAT_FLAG, *HTTP_WRITE_FLAGS, arguments=1)
 def bootstrap(call: Call) -> None:
     """
     Usage: txconsul acl bootstrap [options] [SECRET_FILE]

@@ -8,12 +8,11 @@ from collections.abc import Callable, Iterable, Iterator
 
 from txconsul.cli.command_call import Call
 from txconsul.cli.commands.acl.object_requests import Item
-from txconsul.language.go.flags import BOOL, STRING, Flag
+from txconsul.language.go.flags import BOOL, Flag
 
 #: Makes the lines of an object, with or without its hash and indexes.
 Format = Callable[[Item, bool], Iterable[str]]
 
-FORMAT = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
 META = Flag("meta", BOOL, "Show also hashes and indexes.")
 
 

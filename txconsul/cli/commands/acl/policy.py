@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from txconsul.cli.api_client import APIClient
-from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.acl.format import FORMAT, META, policy_lines, show_all, show_policy
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
+from txconsul.cli.commands.acl.format import META, policy_lines, show_all, show_policy
 from txconsul.cli.commands.acl.object_requests import POLICY, call_api, changed_fields, get_optional, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
@@ -19,7 +19,7 @@ _FIELD_FLAGS = (
     _NAME,
     Flag("rules", STRING, "The rules; @ and the name of a file with them, or - for standard input."),
     Flag("valid-datacenter", LIST, "Datacenter where the policy is valid; all by default. May be repeated."),
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *HTTP_WRITE_FLAGS,
 )
@@ -57,7 +57,7 @@ def _full_id(client: APIClient, id: str, name: str) -> str:
     return str(policy["ID"])
 
 
-@command(FORMAT, META, *HTTP_FLAGS)
+@command(FORMAT_FLAG, META, *HTTP_FLAGS)
 def list_(call: Call) -> None:
     """
     Usage: txconsul acl policy list [options]
@@ -67,7 +67,7 @@ def list_(call: Call) -> None:
     show_all(call, POLICY.list_all(call.client()), policy_lines, "Name")
 
 
-@command(_ID, _NAME, FORMAT, META, *HTTP_FLAGS)
+@command(_ID, _NAME, FORMAT_FLAG, META, *HTTP_FLAGS)
 def read(call: Call) -> None:
     """
     Usage: txconsul acl policy read [options]

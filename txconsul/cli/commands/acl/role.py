@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from txconsul.cli.api_client import APIClient
-from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.acl.format import FORMAT, META, role_lines, show, show_all
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
+from txconsul.cli.commands.acl.format import META, role_lines, show, show_all
 from txconsul.cli.commands.acl.link_flags import (
     IDENTITY_FLAGS,
     POLICY_FLAGS,
@@ -33,7 +33,7 @@ def _get_role_by_name(client: APIClient, name: str, error_prefix: str) -> Item |
     return get_optional(client, api_path("/v1/acl/role/name", name), error_prefix)
 
 
-@command(FORMAT, META, *HTTP_FLAGS)
+@command(FORMAT_FLAG, META, *HTTP_FLAGS)
 def list_(call: Call) -> None:
     """
     Usage: txconsul acl role list [options]
@@ -43,7 +43,7 @@ def list_(call: Call) -> None:
     show_all(call, ROLE.list_all(call.client()), role_lines, "Name")
 
 
-@command(_ID, _NAME, FORMAT, META, *HTTP_FLAGS)
+@command(_ID, _NAME, FORMAT_FLAG, META, *HTTP_FLAGS)
 def read(call: Call) -> None:
     """
     Usage: txconsul acl role read [options]
@@ -67,7 +67,7 @@ def read(call: Call) -> None:
 @command(
     Flag("description", STRING, "What the role is for."),
     Flag("name", STRING, "Name of the role. Required."),
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *POLICY_FLAGS,
     *IDENTITY_FLAGS,
@@ -103,7 +103,7 @@ def create(call: Call) -> None:
     Flag("id", STRING, "ID of the role; its beginning is enough. Required."),
     Flag("name", STRING, "A new name for the role."),
     Flag("no-merge", BOOL, "Remove the fields that no flag gives, except the ID."),
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *POLICY_FLAGS,
     *IDENTITY_FLAGS,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.acl.format import FORMAT, META, show, show_policy
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
+from txconsul.cli.commands.acl.format import META, show, show_policy
 from txconsul.cli.commands.acl.link_flags import VAR, templated_policies
 from txconsul.cli.commands.acl.object_requests import Item, call_api
 from txconsul.cli.go_error_messages import go_quoted
@@ -14,7 +14,7 @@ from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag
 
 
-@command(FORMAT, *HTTP_FLAGS)
+@command(FORMAT_FLAG, *HTTP_FLAGS)
 def list_(call: Call) -> None:
     """
     Usage: txconsul acl templated-policy list [options]
@@ -26,7 +26,7 @@ def list_(call: Call) -> None:
     show(call, by_name, lambda templates, meta: sorted(templates))
 
 
-@command(Flag("name", STRING, "Name of the template. Required."), FORMAT, META, *HTTP_FLAGS)
+@command(Flag("name", STRING, "Name of the template. Required."), FORMAT_FLAG, META, *HTTP_FLAGS)
 def read(call: Call) -> None:
     """
     Usage: txconsul acl templated-policy read [options]
@@ -59,7 +59,7 @@ def _template_lines(item: Item, meta: bool) -> Iterator[str]:
     Flag("file", STRING, "File with the template's name and variables.", into="templated-policy-file"),
     Flag("name", STRING, "Name of the template.", into="templated-policy"),
     VAR,
-    FORMAT,
+    FORMAT_FLAG,
     *HTTP_FLAGS,
 )
 def preview(call: Call) -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from txconsul.cli.api_client import APIClient, StatusError
-from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.acl.format import FORMAT, META, show, show_all, token_lines
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
+from txconsul.cli.commands.acl.format import META, show, show_all, token_lines
 from txconsul.cli.commands.acl.link_flags import (
     IDENTITY_FLAGS,
     POLICY_FLAGS,
@@ -67,7 +67,7 @@ def _accessor_id(call: Call, client: APIClient, missing: str, error_prefix: str 
 @command(
     Flag("last-used", BOOL, "Show when each token was last used; the default on a terminal."),
     Flag("unused", DURATION, "List only the tokens that are certainly unused for this long."),
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *HTTP_FLAGS,
 )
@@ -94,7 +94,7 @@ def list_(call: Call) -> None:
 @command(
     Flag("expanded", BOOL, "Show also the rules of the token's policies and roles."),
     Flag("self", BOOL, "Show the token of this request."),
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *_ACCESSOR_FLAGS,
     *HTTP_FLAGS,
@@ -132,7 +132,7 @@ def read(call: Call) -> None:
     Flag("local", BOOL, "Make a token that is valid in this datacenter only."),
     _NAME,
     Flag("secret", STRING, "Secret of the token, a UUID; random by default."),
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *POLICY_FLAGS,
     *ROLE_FLAGS,
@@ -177,7 +177,7 @@ def create(call: Call) -> None:
 @command(
     Flag("description", STRING, "What the token is for."),
     _NAME,
-    FORMAT,
+    FORMAT_FLAG,
     META,
     *_ACCESSOR_FLAGS,
     *POLICY_FLAGS,
@@ -245,7 +245,7 @@ def _identities_after_update(call: Call, kind: str, current: list[Item] | None) 
 
 @command(
     Flag("description", STRING, "What the new token is for; by default the old one's description."),
-    FORMAT,
+    FORMAT_FLAG,
     *_ACCESSOR_FLAGS,
     *HTTP_WRITE_FLAGS,
 )

@@ -10,16 +10,19 @@ from collections.abc import Iterable, Iterator
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.arguments import Arguments
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted, to_bytes
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.kv_requests import KeyAndValue
 from txconsul.language.go.flags import BOOL, DURATION, STRING, UINT, Flag
 
+_NO_KEY = "Error! No key exists at: "
+
 
 @command(
     Flag("base64", BOOL, "Show values in base64."),
     Flag("detailed", BOOL, "Show flags, indexes and session beside the value."),
+    FORMAT_FLAG,
     Flag("keys", BOOL, "List only the names of the keys with the prefix."),
     Flag("recurse", BOOL, "Show all keys with the prefix."),
     Flag("separator", STRING, "With -keys: cut names after this text, if it follows the prefix.", default="/"),
@@ -45,7 +48,8 @@ def get(call: Call) -> None:
           $ txconsul kv get -recurse shop/
           $ txconsul kv get -keys shop/
 
-      Without a prefix, both start at the root.
+      Without a prefix, both start at the root. With -format=json, values are in
+      base64.
     """
     key = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     recurse, names = call.flags["recurse"], call.flags["keys"]
@@ -57,7 +61,9 @@ def get(call: Call) -> None:
         call.warn_ignored("with -keys", "base64", *([] if recurse else ["detailed"]))
     client = call.client()
     with failing("Error querying Consul agent", ApiError):
-        if names and not recurse:
+        if call.wants_json():
+            _print_json(call, client, key)
+        elif names and not recurse:
             call.print_lines(kv_requests.keys(client, key, call.flags["separator"]), raw=True)
         elif recurse:
             between = b"\n" if call.flags["detailed"] else b""
@@ -67,7 +73,22 @@ def get(call: Call) -> None:
         elif entry := kv_requests.fetch(client, key):
             call.print(_format_entry(entry, call), raw=True)
         else:
-            raise Failed(f"Error! No key exists at: {key}")
+            raise Failed(_NO_KEY + key)
+
+
+def _print_json(call: Call, client: APIClient, key: str) -> None:
+    """Print one key as an object, or an array of the keys or names with a prefix."""
+    recurse, names = call.flags["recurse"], call.flags["keys"]
+    if names and not (recurse and call.flags["detailed"]):
+        call.print_json(kv_requests.keys(client, key, "" if recurse else call.flags["separator"]))
+        return
+    entries = kv_requests.api_entries(client, key, recurse=recurse)
+    if names:
+        call.print_json({name: value for name, value in entry.items() if name != "Value"} for entry in entries)
+    elif document := entries if recurse else next(entries, None):
+        call.print_json(document, implied=["base64", "detailed"])
+    else:
+        raise Failed(_NO_KEY + key)
 
 
 def _format_entry(entry: KeyAndValue, call: Call) -> bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
@@ -15,6 +15,7 @@ _CONNECTING = "Error connect to Consul agent: "
 
 @command(
     Flag("filter", STRING, "Filter expression. Only service-defaults can be filtered."),
+    FORMAT_FLAG,
     Flag("kind", STRING, "Kind of the entries. Required."),
     *HTTP_FLAGS,
 )
@@ -31,6 +32,9 @@ def list_(call: Call) -> None:
     error_prefix = f"Error listing config entries for kind {go_quoted(kind)}"
     params = {"filter": expression} if expression else {}
     entries = client.call("GET", api_path("/v1/config", kind), params, error_prefix=error_prefix).objects()
+    if call.wants_json():
+        call.print_json(entries)
+        return
     for entry in entries:
         call.print(str(entry.get("Name", kind)))  # the entry of kind mesh has no name
 

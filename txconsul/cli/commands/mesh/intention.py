@@ -10,7 +10,7 @@ from typing import Any
 
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.arguments import MANY, Arguments
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import decode_json, read_text
@@ -78,7 +78,7 @@ def _summary(intention: dict[str, Any]) -> str:
 _COLUMNS = ("ID", "SourceName", "Action", "DestinationName", "Precedence")
 
 
-@command(*HTTP_FLAGS)
+@command(FORMAT_FLAG, *HTTP_FLAGS)
 def list_(call: Call) -> int:
     """
     Usage: txconsul intention list [options]
@@ -88,11 +88,14 @@ def list_(call: Call) -> int:
     """
     client = call.client()
     intentions = client.call("GET", _PATH, error_prefix="Failed to retrieve the intentions list").objects()
+    if call.wants_json():
+        call.print_json(intentions)
+    elif intentions:
+        rows = [[str(intention.get(column, "")) for column in _COLUMNS] for intention in intentions]
+        call.print(table([["ID", "Source", "Action", "Destination", "Precedence"], *rows]))
     if not intentions:
         call.print_error("There are no intentions.")
         return 2
-    rows = [[str(intention.get(column, "")) for column in _COLUMNS] for intention in intentions]
-    call.print(table([["ID", "Source", "Action", "Destination", "Precedence"], *rows]))
     if any(intention.get("Permissions") for intention in intentions):
         from txconsul.cli.commands.mesh.open_permissions import warn_of_open_permissions
 
@@ -104,7 +107,7 @@ def list_(call: Call) -> int:
 _NEVER = "Monday, 01-Jan-01 00:00:00 UTC"
 
 
-@command(*HTTP_FLAGS, arguments=2)
+@command(FORMAT_FLAG, *HTTP_FLAGS, arguments=2)
 def get(call: Call) -> None:
     """
     Usage: txconsul intention get [options] SOURCE DESTINATION
@@ -115,6 +118,9 @@ def get(call: Call) -> None:
           $ txconsul intention get web db
     """
     intention = _find(call.client(), call.rest)
+    if call.wants_json():
+        call.print_json(intention)
+        return
     rows = [("Source:", _service_name(intention, "Source")), ("Destination:", _service_name(intention, "Destination"))]
     rows += [(f"{field}:", str(intention[field])) for field in ("Action", "ID", "Description") if intention.get(field)]
     rows += [(f"Meta[{key}]:", str(value)) for key, value in sorted((intention.get("Meta") or {}).items())]
@@ -262,7 +268,7 @@ def delete(call: Call) -> None:
     call.print("Intention deleted.")
 
 
-@command(*HTTP_FLAGS, arguments=Arguments(2, status=2))
+@command(FORMAT_FLAG, *HTTP_FLAGS, arguments=Arguments(2, status=2))
 def check(call: Call) -> int:
     """
     Usage: txconsul intention check [options] SOURCE DESTINATION
@@ -278,17 +284,22 @@ def check(call: Call) -> int:
     source, destination = call.rest
     pair = {"source": source, "destination": destination, "source-type": "consul"}
     try:
+        as_json = call.wants_json()
         response = call.client().call("GET", f"{_PATH}/check", pair, error_prefix="Error checking the connection")
-        allowed = response.fields().get("Allowed")
+        result = response.fields()
     except Failed as error:
         call.print_error(str(error))
         return 2
-    call.print("Allowed" if allowed else "Denied")
-    return 0 if allowed else 1
+    if as_json:
+        call.print_json(result)
+    else:
+        call.print("Allowed" if result.get("Allowed") else "Denied")
+    return 0 if result.get("Allowed") else 1
 
 
 @command(
     Flag("destination", BOOL, "List intentions whose destination is the service, which is the default."),
+    FORMAT_FLAG,
     Flag("source", BOOL, "List intentions whose source is the service."),
     *HTTP_FLAGS,
     arguments=1,
@@ -310,5 +321,9 @@ def match(call: Call) -> None:
     name, by = call.rest[0], "source" if call.flags["source"] else "destination"
     params = {"by": by, "name": name}
     response = call.client().call("GET", f"{_PATH}/match", params, error_prefix="Error matching the connection")
-    for intention in response.fields().get(name) or ():
+    intentions = response.fields().get(name) or []
+    if call.wants_json():
+        call.print_json(intentions)
+        return
+    for intention in intentions:
         call.print(_summary(intention))

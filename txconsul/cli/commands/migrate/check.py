@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, BinaryIO
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.commands.snapshot.file import open_download, open_snapshot
 from txconsul.cli.commands.snapshot.object_problems import ProgressLines, format_problems, wrap
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.errors import Corrupt
-from txconsul.language.go.flags import LIST, STRING, Flag
+from txconsul.language.go.flags import LIST, Flag
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
@@ -34,7 +33,7 @@ _NAMES_MAX = 5
     *SERVER_FLAGS,
     Flag("config-dir", LIST, "A folder with an agent's configuration files, which are checked too. May be repeated."),
     Flag("config-file", LIST, "The same for one file."),
-    Flag("format", STRING, "Output format: pretty or json.", "pretty"),
+    FORMAT_FLAG,
     arguments=1,
 )
 def run(call: Call) -> int:
@@ -62,7 +61,7 @@ def run(call: Call) -> int:
             {"Kind": one.kind, "Name": one.name, "Effect": one.effect, "Cause": one.cause, "Action": one.action}
             for one in problems
         ]
-        call.print(json.dumps({"Findings": findings, "Notes": notes}, indent=4))
+        call.print_json({"Findings": findings, "Notes": notes})
     else:
         call.print_lines(
             [*format_problems(problems), *(wrap(f"Note: {note}") for note in notes), "", _summary(problems)]

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Mapping
 from time import sleep
 from typing import Any
 
 from txconsul.cli.api_client import APIClient
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
-from txconsul.language.go.flags import BOOL, STRING, Flag
+from txconsul.language.go.flags import BOOL, Flag
 
 _STATUS_PATH = "/v1/operator/authority"
 #: Seconds between two requests for the progress, and the most requests.
@@ -49,7 +48,7 @@ That machine also knew the following. If it is lost, replace them:
 
 
 @command(
-    Flag("format", STRING, "Output format: pretty or json.", default="pretty"),
+    FORMAT_FLAG,
     *CLIENT_FLAGS,
     *SERVER_FLAGS,
     arguments=0,
@@ -66,7 +65,7 @@ def list_agents(call: Call) -> None:
     as_json = call.wants_json()
     agents = call.client().call("GET", "/v1/operator/agents", error_prefix="Error listing the agents").objects()
     if as_json:
-        call.print(json.dumps(agents, indent=4))
+        call.print_json(agents)
         return
     fields = ("Name", "Role", "Status", "NodeID", "CreateTime")
     rows = [tuple(str(agent.get(name)) for name in fields) for agent in agents]

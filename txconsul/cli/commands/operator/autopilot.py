@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 from txconsul.cli.api_client import APIClient
-from txconsul.cli.command_call import Call, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.language.duration import format_duration
-from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_DURATION, OPTIONAL_STRING, OPTIONAL_UINT, STRING, Flag
+from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_DURATION, OPTIONAL_STRING, OPTIONAL_UINT, Flag
 
 _PATH = "/v1/operator/autopilot/configuration"
 _ZONE_TAG = "RedundancyZoneTag"
@@ -38,7 +37,7 @@ def _fetch_config(client: APIClient) -> dict[str, object]:
     return client.call("GET", _PATH, error_prefix="Error querying Autopilot configuration").fields()
 
 
-@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+@command(FORMAT_FLAG, *CLIENT_FLAGS, *SERVER_FLAGS)
 def get_config(call: Call) -> None:
     """
     Usage: txconsul operator autopilot get-config [options]
@@ -46,6 +45,9 @@ def get_config(call: Call) -> None:
       Shows autopilot's settings: how the leader adds and removes servers.
     """
     config = _fetch_config(call.client("Error initializing client: "))
+    if call.wants_json():
+        call.print_json(config)
+        return
     for name in _SETTINGS:
         value = config.get(name, "")
         if name in _QUOTED:
@@ -135,7 +137,7 @@ _SERVER = {
 }
 
 
-@command(Flag("format", STRING, "Output format: pretty or json.", default="pretty"), *CLIENT_FLAGS, *SERVER_FLAGS)
+@command(FORMAT_FLAG, *CLIENT_FLAGS, *SERVER_FLAGS)
 def state(call: Call) -> None:
     """
     Usage: txconsul operator autopilot state [options]
@@ -145,7 +147,7 @@ def state(call: Call) -> None:
     client = call.client("Error initializing client: ")
     state = client.call("GET", "/v1/operator/autopilot/state", error_prefix="Error querying Autopilot state").fields()
     if call.wants_json():
-        call.print(json.dumps(state, indent=4, ensure_ascii=False))
+        call.print_json(state)
     else:
         call.print("\n".join(_state_lines(state)) + "\n")
 

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 from txconsul.cli.api_client import ApiError, StatusError
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.commands.operator.doctor import TROUBLE, paragraph
 from txconsul.cli.http_flags import CLIENT_FLAGS
-from txconsul.language.go.flags import STRING, Flag
 
 _HEADINGS = {"blocker": "Fix first:", "loss": "Would be lost:", "note": "Notes:"}
 
 
-@command(Flag("format", STRING, "Output format: pretty or json.", default="pretty"), *CLIENT_FLAGS, arguments=0)
+@command(FORMAT_FLAG, *CLIENT_FLAGS, arguments=0)
 def run(call: Call) -> int:
     """
     Usage: txconsul operator datacenter check-promotion [options]
@@ -35,7 +33,7 @@ def run(call: Call) -> int:
                 raise Failed("This agent is Consul's, or an older txconsul. Ask a newer one: -http-addr") from None
             raise
     if as_json:
-        call.print(json.dumps(check, indent=4))
+        call.print_json(check)
     else:
         _print_check(call, check)
     return 0 if check.get("Ready") else TROUBLE

@@ -9,7 +9,7 @@ from textwrap import fill
 from typing import Any
 
 from txconsul.cli.api_client import AgentUnreachable, ApiError, StatusError
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
 from txconsul.errors import is_acl_not_found, is_unknown_method
 from txconsul.language.duration import SECOND, format_duration
@@ -43,6 +43,7 @@ _REPAIR_STATE = (
     *CLIENT_FLAGS,
     DATACENTER_FLAG,
     Flag("detailed", BOOL, "Show all findings and consequences in full."),
+    FORMAT_FLAG,
     Flag("verify-state", BOOL, "Check instead that all servers have equal data. Needs a leader and operator:write."),
     arguments=0,
 )
@@ -59,8 +60,9 @@ def run(call: Call) -> int:
       The exit status is 0 if it finds no fault, also if the examination is
       incomplete. It is 2 if it finds one, and 1 if the agent cannot be asked.
     """
+    as_json = call.wants_json()
     if call.flags["verify-state"]:
-        return _verify_state(call)
+        return _verify_state(call, as_json)
     with failing("Error examining the datacenter", ApiError):
         try:
             diagnosis = call.client().call("GET", "/v1/txconsul/diagnosis").fields()
@@ -73,12 +75,15 @@ def run(call: Call) -> int:
                 ) from None
             if error.status != 403:
                 raise
-            _print_refusal(call, str(error))
+            _print_refusal(call, str(error), as_json)
             return TROUBLE
     datacenter = dict(call.settings().params).get("dc")
     if datacenter and "Datacenter" not in diagnosis:
         raise Failed("This agent runs an older txconsul, which examines only its own datacenter: omit -datacenter")
     findings: list[dict[str, Any]] = diagnosis.get("Findings") or []
+    if as_json:
+        call.print_json(diagnosis, implied=["detailed"])
+        return TROUBLE if findings else 0
     probes: list[dict[str, Any]] = diagnosis.get("Summary", {}).get("Probes") or []
     notes = [*_untried(probes), *(diagnosis.get("NotChecked", [_OLDER_AGENT]) or [])]
     if not findings:
@@ -104,9 +109,9 @@ def run(call: Call) -> int:
     return TROUBLE if findings else 0
 
 
-def _verify_state(call: Call) -> int:
+def _verify_state(call: Call, as_json: bool) -> int:
     """Let the servers compare their states, print the result, and return the exit status."""
-    call.print("Comparing the states of the servers. This can take a minute.")
+    (call.print_error if as_json else call.print)("Comparing the states of the servers. This can take a minute.")
     with failing("Error comparing the states", ApiError):
         try:
             comparison = call.client().call("PUT", "/v1/txconsul/verify-state").fields()
@@ -115,6 +120,11 @@ def _verify_state(call: Call) -> int:
                 raise Failed(_CANNOT_COMPARE) from None
             raise
     compared, differences = comparison.get("Compared") or [], comparison.get("Differences") or []
+    others = comparison.get("NotCompared") or []
+    status = TROUBLE if differences else 1 if others and len(compared) < 2 else 0
+    if as_json:
+        call.print_json(comparison, implied=["detailed"])
+        return status
     for number, difference in enumerate(differences, 1):
         versions = [f"{', '.join(one['Servers'])} (rows: {one['Rows']})" for one in reversed(difference["Versions"])]
         text = f"The table {difference['Table']} of {versions[0]} differs from that of {' and of '.join(versions[1:])}."
@@ -125,11 +135,8 @@ def _verify_state(call: Call) -> int:
         call.print(paragraph("", f"The states are equal at index {comparison['Index']}: {', '.join(compared)}"))
     else:
         call.print("Nothing was compared: that needs two servers.")
-    others = comparison.get("NotCompared") or []
     _print_list(call, "Not compared:", [f"{one['Server']}: {one['Reason']}" for one in others])
-    if differences:
-        return TROUBLE
-    return 1 if others and len(compared) < 2 else 0
+    return status
 
 
 def _untried(probes: Iterable[dict[str, Any]]) -> list[str]:
@@ -200,12 +207,16 @@ def _since(since: str, now: str, began_earlier: bool = False) -> str:
     return f"Since {began} UTC, for {format_duration(seconds * SECOND)}."
 
 
-def _print_refusal(call: Call, error: str) -> None:
-    if is_acl_not_found(error):
-        call.print(paragraph("1. ", f"The token of this command does not exist, or has expired: {error}"))
+def _print_refusal(call: Call, error: str, as_json: bool) -> None:
+    """Print the agent's refusal of the token as the only finding."""
+    fault = "does not exist, or has expired" if is_acl_not_found(error) else "lacks the permission operator:read"
+    cause = f"The token of this command {fault}: {error}"
+    action = "Use a token that has operator:read: -token, or CONSUL_HTTP_TOKEN."
+    if as_json:
+        call.print_json({"Findings": [{"Cause": cause, "Action": action}], "Verdict": "incomplete"})
     else:
-        call.print(paragraph("1. ", f"The token of this command lacks the permission operator:read: {error}"))
-    call.print(paragraph("   ", "Use a token that has operator:read: -token, or CONSUL_HTTP_TOKEN."))
+        call.print(paragraph("1. ", cause))
+        call.print(paragraph("   ", action))
 
 
 def _print_list(call: Call, heading: str, items: list[str]) -> None:

@@ -7,13 +7,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from txconsul.cli.arguments import INTERSPERSED
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag, FlagError, HelpRequested, parse
 
-_FORMAT = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
 _PATH = "/v1/operator/feature"
 _COLUMNS = {
     "Name": "Name",
@@ -52,7 +51,7 @@ def _print(call: Call, gates: Sequence[Mapping[str, Any]]) -> None:
         call.print(table([[*_COLUMNS], *([str(gate[key]).lower() for key in _COLUMNS.values()] for gate in gates)]))
 
 
-@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
+@command(FORMAT_FLAG, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=0)
 def list_gates(call: Call) -> None:
     """
     Usage: txconsul operator feature list [options]
@@ -62,7 +61,7 @@ def list_gates(call: Call) -> None:
     _print(call, call.client().call("GET", f"{_PATH}s", error_prefix="Error listing feature gates").json())
 
 
-@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=INTERSPERSED)
+@command(FORMAT_FLAG, *CLIENT_FLAGS, *SERVER_FLAGS, arguments=INTERSPERSED)
 def get_gate(call: Call) -> None:
     """
     Usage: txconsul operator feature get [options] NAME
@@ -78,7 +77,7 @@ def get_gate(call: Call) -> None:
 
 @command(
     Flag("cas", STRING, "Set the gate only if this is the policy index."),
-    _FORMAT,
+    FORMAT_FLAG,
     *CLIENT_FLAGS,
     *SERVER_WRITE_FLAGS,
     arguments=INTERSPERSED,

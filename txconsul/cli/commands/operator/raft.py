@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.arguments import Arguments
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
@@ -52,7 +52,7 @@ def _lag(index: int, leader_index: int | None) -> str:
     return f"{behind} commit{'' if behind == 1 else 's'}"
 
 
-@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+@command(FORMAT_FLAG, *CLIENT_FLAGS, *SERVER_FLAGS)
 def list_peers(call: Call) -> None:
     """
     Usage: txconsul operator raft list-peers [options]
@@ -63,7 +63,10 @@ def list_peers(call: Call) -> None:
     client = call.client("Error initializing client: ")
     error_prefix = "Error getting peers: Failed to retrieve raft configuration"
     configuration = client.call("GET", "/v1/operator/raft/configuration", error_prefix=error_prefix).fields()
-    call.print(peers_table(configuration))
+    if call.wants_json():
+        call.print_json(configuration)
+    else:
+        call.print(peers_table(configuration))
 
 
 @command(

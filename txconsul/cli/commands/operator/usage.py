@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.cli.tables import align
 from txconsul.language.go.flags import BOOL, Flag
@@ -18,6 +18,7 @@ _Usage = Mapping[str, Mapping[str, Any]]
     Flag("billable", BOOL, "Count only services that are neither Consul's own nor proxies or gateways."),
     Flag("connect", BOOL, "Count only instances in the service mesh."),
     Flag("all-datacenters", BOOL, "Count in all datacenters."),
+    FORMAT_FLAG,
     *CLIENT_FLAGS,
     *SERVER_FLAGS,
     arguments=0,
@@ -40,6 +41,9 @@ def instances(call: Call) -> None:
         "GET", "/v1/operator/usage", params, error_prefix="Error fetching usage information"
     ).fields()
     usage: _Usage = dict(sorted((response.get("Usage") or {}).items()))
+    if call.wants_json():
+        call.print_json({"Usage": {name: _chosen(counts, billable, connect) for name, counts in usage.items()}})
+        return
     if not connect:
         call.print(f"Billable Service Instances Total: {_total(usage, 'BillableServiceInstances')}")
         for name, counts in usage.items():
@@ -51,6 +55,12 @@ def instances(call: Call) -> None:
     if not billable:
         call.print("Connect Services")
         call.print(_align_lines(_connect_lines(usage, everywhere)))
+
+
+def _chosen(counts: Mapping[str, Any], billable: bool, connect: bool) -> dict[str, Any]:
+    """Return a datacenter's counts: only those of the mesh for C{-connect}, and only the others for C{-billable}."""
+    mesh = "ConnectServiceInstances"
+    return {name: count for name, count in counts.items() if not (billable if name == mesh else connect)}
 
 
 def _total(usage: _Usage, name: str) -> int:

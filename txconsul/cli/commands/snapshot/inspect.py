@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import msgpack
 
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.tables import align
@@ -172,7 +172,7 @@ _RULE = "----"
 
 
 @command(
-    Flag("format", STRING, "Output format, {pretty|json}.", default="pretty"),
+    FORMAT_FLAG,
     Flag("kvdepth", INT, "With -kvdetails: the number of parts between slashes that keys are grouped by.", default=2),
     Flag("kvdetails", BOOL, "Show also the size of keys, grouped by the first parts of their names."),
     Flag("kvfilter", STRING, "With -kvdetails: only keys with this prefix."),

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from ipaddress import ip_address
 
 from txconsul.cli.api_client import ApiError
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.commands.troubleshoot.checks import STATISTICS, check_certificates, check_statistics, check_upstream
 from txconsul.cli.commands.troubleshoot.envoy_config import EnvoyConfig, Message, address_ranges, route_names
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, without_effect
@@ -18,6 +18,7 @@ from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.records.mesh.virtual_ip import virtual_number
 
 _FLAGS = (
+    FORMAT_FLAG,
     Flag(
         "envoy-admin-endpoint",
         STRING,
@@ -69,11 +70,16 @@ def upstreams(call: Call) -> None:
     """
     config = EnvoyConfig(_admin_reader(call, "Error reading Envoy's configuration")("/config_dump"))
     ids = config.upstream_ids()
-    rows = []
+    transparent, rows = [], []
     for chain in config.transparent_chains():
         addresses = [address for address, _ in address_ranges(chain)]
         is_virtual = any(virtual_number(address) is not None for address in addresses)
-        rows.append((", ".join(addresses), str(is_virtual).lower(), ", ".join(config.cluster_names([chain]))))
+        clusters = list(config.cluster_names([chain]))
+        transparent.append({"IPs": addresses, "Virtual": is_virtual, "ClusterNames": clusters})
+        rows.append((", ".join(addresses), str(is_virtual).lower(), ", ".join(clusters)))
+    if call.wants_json():
+        call.print_json({"Upstreams": ids, "UpstreamIPs": transparent})
+        return
     call.print_lines(
         [
             f"==> Upstreams (explicit upstreams only) ({len(ids)})\n",
@@ -129,6 +135,9 @@ def proxy(call: Call) -> None:
         *check_statistics(read("/stats", format="json", filter=STATISTICS)),
         *check_upstream(name, chains, config, read("/clusters", format="json")),
     ]
+    if call.wants_json():
+        call.print_json([{"Success": not one.advice, "Message": one.text, "Advice": one.advice} for one in results])
+        return
     call.print("==> Validation")
     for result in results:
         call.print_lines([f" {'!' if result.advice else '✓'} {result.text}", *(f"  -> {one}" for one in result.advice)])

@@ -6,7 +6,7 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
 from txconsul.language.ip_addresses import parse_ip
@@ -18,6 +18,7 @@ _DIALS_MAX = 16
 
 
 @command(
+    FORMAT_FLAG,
     Flag("host", STRING, "`name` or address of the host. Default: the host in CONSUL_HTTP_ADDR."),
     Flag("ports", STRING, "`ports`, separated by commas.", default="8300,8301,8302,8500,8501,8502,8503,8600"),
     repeats_errors=True,
@@ -37,9 +38,14 @@ def run(call: Call) -> None:
     if not host:
         raise Failed("-host is required. or set environment variable CONSUL_HTTP_ADDR")
     ports = [_parse_port(text.strip()) for text in call.flags["ports"].split(",")]
+    as_json = call.wants_json()
     try:
         with ThreadPoolExecutor(_DIALS_MAX) as threads:
-            for port, is_open in zip(ports, threads.map(partial(_is_open, host), ports), strict=True):
+            results = zip(ports, threads.map(partial(_is_open, host), ports), strict=True)
+            if as_json:
+                call.print_json([{"Host": host, "Port": port, "Open": is_open} for port, is_open in results])
+                return
+            for port, is_open in results:
                 state = "open" if is_open else "closed, unreachable, or the connection timed out"
                 call.print(f"TCP: Port {port} on {host} is {state}.")
     except (socket.gaierror, UnicodeError):
