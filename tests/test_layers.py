@@ -63,7 +63,7 @@ BEYOND = {
     "endpoints": ["acl", "caching", "connect", "serf", "state"],
     "api": ["driver", "http", "load"],
     "ui": ["http"],
-    "dns": ["load"],
+    "dns": ["driver", "load"],
     "rpc_api": ["driver", "grpc", "rpc"],
 }
 

@@ -13,6 +13,7 @@ from typing import NamedTuple, TypeVar
 
 from txconsul.dns.message import AAAA, HEADER_BYTES, IN, QUESTION_POINTER, RECORD_FIELDS, A
 from txconsul.dns.queries import Form
+from txconsul.dns.weights import WeightedItems
 
 Item = TypeVar("Item", bound=Hashable)
 
@@ -75,16 +76,22 @@ class AddressAnswers:
     __slots__ = ("_addresses", "_count", "_fields", "_kind", "_lay_out", "_random")
 
     def __init__(
-        self, addresses: list[bytes], kind: int, ttl: int, limit: int, lay_out: LayOut, random: Callable[[], float]
+        self,
+        addresses: list[bytes] | WeightedItems[bytes],
+        kind: int,
+        ttl: int,
+        limit: int,
+        lay_out: LayOut,
+        random: Callable[[], float],
     ) -> None:
         """
-        @param addresses: one for each instance, so some may be equal.
+        @param addresses: a list has one for each instance, so some may be equal.
         @param limit: the most addresses in a response.
         """
         self._addresses = addresses
         self._kind = kind
         self._fields = RECORD_FIELDS.pack(kind, IN, ttl, ADDRESS_BYTES[kind])
-        self._count = min(len(set(addresses)), limit)
+        self._count = min(len(set(addresses) if isinstance(addresses, list) else addresses), limit)
         self._lay_out = lay_out
         self._random = random
 
@@ -95,4 +102,6 @@ class AddressAnswers:
         """A response without its ID."""
         header, count, is_compressed, rest = self._lay_out(form, len(question), self._kind, self._count)
         before_address = (QUESTION_POINTER if is_compressed else question[:-4]) + self._fields
-        return before_address.join([header + question, *choose(self._addresses, count, self._random)]) + rest
+        addresses, random = self._addresses, self._random
+        chosen = choose(addresses, count, random) if isinstance(addresses, list) else addresses.choose(count, random)
+        return before_address.join([header + question, *chosen]) + rest

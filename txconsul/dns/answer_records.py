@@ -11,6 +11,7 @@ from random import Random
 from typing import NamedTuple
 
 import msgspec
+from twisted.internet.defer import Deferred
 
 from txconsul.dns import resource_records as rr
 from txconsul.dns.catalog_lookups import Instances, Lookups
@@ -35,6 +36,7 @@ from txconsul.dns.message import (
 from txconsul.dns.query_names import ParsedName, Zone, address_of, parse, parse_parent
 from txconsul.dns.settings import DNSSettings, ServiceTTLs, valid_ttl
 from txconsul.dns.truncation import Room
+from txconsul.dns.weights import Weigher
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError, drop_frames
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.net.throttled_log import ThrottledLog
@@ -70,6 +72,7 @@ class AnswerContext(NamedTuple):
 
     @ivar rng: for the order of instances.
     @ivar resolve: resolves names of other domains; None without recursors.
+    @ivar weigher: None without C{use_weights}.
     """
 
     settings: DNSSettings
@@ -78,6 +81,7 @@ class AnswerContext(NamedTuple):
     rng: Random
     resolve: Resolve | None
     log: ThrottledLog
+    weigher: Weigher | None
 
 
 class AnswerRecords(msgspec.Struct):
@@ -261,11 +265,26 @@ class AnswerRecords(msgspec.Struct):
         instances = await self.lookups.instances(lookup)
         if not any(rr.usable(instances, lookup.port)):
             raise _NoSuchName
+        if self.context.weigher is not None and self.kind != SRV:
+            await self._add_by_weight(self.context.weigher, lookup, instances)
+            return
         was_random = self.lookups.is_random
         chosen = rr.usable(self.shuffled(instances), lookup.port)
-        await self._add_instances(chosen, datacenter_of(self.settings, lookup), self.context.ttl_of(lookup.name))
+        await self._add_instances(chosen, rr.datacenter_of(self.settings, lookup), self.context.ttl_of(lookup.name))
         if not self.answer:  # then the order did not matter
             self.lookups.is_random = was_random
+
+    async def _add_by_weight(self, weigher: Weigher, lookup: ParsedName, instances: Instances) -> None:
+        """Add address records that are drawn by weight; a CNAME record only if there is no address."""
+        hosts = weigher.hosts(self.question, lookup, instances, self.lookups.view)
+        addresses, names = await hosts if isinstance(hosts, Deferred) else hosts
+        if len(addresses or names) > 1:  # a few cached responses cannot have the shares of the weights
+            self.lookups.is_cacheable = False
+        random, ttl = self.context.rng.random, self.context.ttl_of(lookup.name)
+        chosen = addresses.choose(min(self.settings.a_record_limit or self.room.answers, self.room.answers), random)
+        self.answer += [rr.address_record(self.question.name, address, ttl) for address in chosen]
+        if names and not addresses:
+            await self._add_alias(names.choose(1, random)[0], ttl)
 
     async def _add_prepared_query(self, lookup: ParsedName) -> None:
         """Add the records for the results of a prepared query, in its order."""
@@ -296,10 +315,12 @@ class AnswerRecords(msgspec.Struct):
                     break
         self.answer += [rr.address_record(question.name, address, ttl) for address in addresses]
         if alias and not addresses:
-            self.answer += [
-                ResourceRecord(question.name, CNAME, ttl, (alias,)),
-                *await self._resolve_alias(alias, self.kind),
-            ]
+            await self._add_alias(alias, ttl)
+
+    async def _add_alias(self, alias: Name, ttl: int) -> None:
+        """Add the CNAME record of an instance's host name, and the records that it leads to."""
+        record = ResourceRecord(self.question.name, CNAME, ttl, (alias,))
+        self.answer += [record, *await self._resolve_alias(alias, self.kind)]
 
     async def _add_srv_records(self, instances: Iterable[CheckServiceNode], datacenter: str, ttl: int) -> None:
         """Add an SRV record for each instance, with its additional records; none if its names are not valid in DNS."""
@@ -361,11 +382,6 @@ class AnswerRecords(msgspec.Struct):
 def _address_types(kind: int) -> tuple[int, ...]:
     """Return the types to which a host name is resolved for a query type."""
     return (A, AAAA) if kind in _BOTH_FAMILIES else (kind,)
-
-
-def datacenter_of(settings: DNSSettings, lookup: ParsedName) -> str:
-    """The datacenter of the instances of a lookup; empty for a peer's, which may have the same name as this one."""
-    return "" if lookup.kind == "service" and lookup.peer else lookup.datacenter or settings.datacenter
 
 
 def _parse_ttl(duration: str) -> int:

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 
 from txconsul.dns import resource_records as rr
 from txconsul.dns.address_answers import ADDRESS_BYTES, AddressAnswers, Layout
-from txconsul.dns.answer_records import SERVICE_KINDS, AnswerContext, AnswerRecords, Resolve, datacenter_of
+from txconsul.dns.answer_records import SERVICE_KINDS, AnswerContext, AnswerRecords, Resolve
 from txconsul.dns.catalog_lookups import DNSReader, Instances, Lookups
 from txconsul.dns.message import (
     ANY,
@@ -54,6 +54,7 @@ from txconsul.dns.query_names import (
 )
 from txconsul.dns.settings import ServiceTTLs
 from txconsul.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, encode_for_udp, room_for_answers
+from txconsul.dns.weights import Weigher, WeightedHosts
 from txconsul.errors import TxconsulError
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import ServiceSpecificRequest
@@ -134,17 +135,26 @@ class Responder:
 
     @param resolve: resolves names of other domains; None without recursors.
     @param now_utc: seconds since 1970, for serial numbers.
+    @param weigher: None without C{use_weights}.
     """
 
     def __init__(
-        self, reader: DNSReader, rng: Random, now_utc: Callable[[], float], resolve: Resolve | None, log: ThrottledLog
+        self,
+        reader: DNSReader,
+        rng: Random,
+        now_utc: Callable[[], float],
+        resolve: Resolve | None,
+        log: ThrottledLog,
+        weigher: Weigher | None,
     ) -> None:
         self._reader = reader
         self._settings = settings = reader.settings
         self._now_utc = now_utc
         self._resolve = resolve
         self._zone = settings.zone()
-        self._context = AnswerContext(settings, self._zone, ServiceTTLs(settings.service_ttl), rng, resolve, log)
+        self._context = AnswerContext(
+            settings, self._zone, ServiceTTLs(settings.service_ttl), rng, resolve, log, weigher
+        )
         self._random = rng.random
         self._cached_layout = lru_cache(LAYOUTS_MAX)(copy(self)._layout)  # a copy makes no reference cycle
 
@@ -158,13 +168,19 @@ class Responder:
         request = self._reader.instances_request(lookup) if lookup is not None and is_service else None
         return DNSSubject(len(split[1]), lookup, request)
 
-    def addresses(self, question: Question, lookup: ParsedName, instances: Instances) -> AddressAnswers | None:
-        """The answers to a question about a service, if they are addresses of one family; else use L{answer}."""
+    def addresses(
+        self, question: Question, lookup: ParsedName, instances: Instances, weighted: WeightedHosts | None
+    ) -> AddressAnswers | None:
+        """
+        The answers to a question about a service, if they are addresses of one family; else use L{answer}.
+
+        @param weighted: the hosts of the instances; None without C{use_weights}.
+        """
         if question.type not in ADDRESS_BYTES:
             return None
         settings = self._settings
-        usable = rr.usable(instances, lookup.port)
-        addresses = rr.instance_addresses(settings, usable, datacenter_of(settings, lookup), question)
+        usable, datacenter = rr.usable(instances, lookup.port), rr.datacenter_of(settings, lookup)
+        addresses = weighted.addresses if weighted else rr.instance_addresses(settings, usable, datacenter, question)
         if not addresses:
             return None
         ttl, limit = self._context.ttl_of(lookup.name), settings.a_record_limit or TCP_ANSWERS_MAX + 1

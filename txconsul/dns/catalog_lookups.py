@@ -16,7 +16,7 @@ from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
 from txconsul.door.method_registry import Method
-from txconsul.door.read_responses import ReadResponse
+from txconsul.door.read_responses import ReadResponse, View
 from txconsul.endpoints.catalog import dns_lookups, query_execution, reads
 from txconsul.endpoints.mesh import gateways
 from txconsul.errors import TxconsulError, UnknownMethod, drop_frames, is_unknown_method
@@ -162,12 +162,16 @@ class Lookups:
     @ivar is_cacheable: whether the response stays valid until the result of one of C{reads} changes. It does not if a
         read failed, another DNS server was asked, or the changes cannot be watched.
     @ivar is_random: whether records were shuffled or chosen at random, so that another response may differ.
+    @ivar view: of the result that was returned last, if it has one.
     """
 
     def __init__(
-        self, reader: DNSReader, client_address: str, known: tuple[ParsedName, Instances | Failure] | None = None
+        self,
+        reader: DNSReader,
+        client_address: str,
+        known: tuple[ParsedName, Instances | Failure, View | None] | None = None,
     ) -> None:
-        """@param known: a lookup of instances that the caller has made already, and its result."""
+        """@param known: a lookup of instances that the caller has made already, its result, and the result's view."""
         self._reader = reader
         self._settings = reader.settings
         self._known = known
@@ -175,6 +179,7 @@ class Lookups:
         self.reads: list[Read] = []
         self.is_cacheable = True
         self.is_random = False
+        self.view: View | None = None
 
     def count_failure(self, error: TxconsulError) -> None:
         """Count that the query has failed."""
@@ -204,8 +209,10 @@ class Lookups:
         self.reads.append((method.name, request))
         response = self._reader.read(method, request)
         if isinstance(response, Deferred):
-            return (await response).value
-        self.is_cacheable = is_cacheable  # stays False if a read fails
+            response = await response
+        else:
+            self.is_cacheable = is_cacheable  # stays False if a read fails
+        self.view = response.view
         return response.value
 
     async def _read_extension(
@@ -230,7 +237,7 @@ class Lookups:
         """The instances of a service; see L{DNSReader.instances_request}."""
         if self._known is None or lookup != self._known[0]:
             return await self._read(reads.health_service_nodes, self._reader.instances_request(lookup))
-        result = self._known[1]
+        _, result, self.view = self._known
         if isinstance(result, Failure):
             self.is_cacheable = False
             drop_frames(result)

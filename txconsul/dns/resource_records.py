@@ -30,6 +30,7 @@ from txconsul.dns.message import (
     make_name,
     txt_data,
 )
+from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
 from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_instance
 from txconsul.language.host_port import PORT_MAX
@@ -62,6 +63,11 @@ def parse_address(string: str) -> bytes | None:
     except (OSError, ValueError):
         return None
     return address[len(_MAPPED) :] if address is not None and address.startswith(_MAPPED) else address
+
+
+def datacenter_of(settings: DNSSettings, lookup: ParsedName) -> str:
+    """The datacenter of the instances of a lookup; empty for a peer's, which may have the same name as this one."""
+    return "" if lookup.kind == "service" and lookup.peer else lookup.datacenter or settings.datacenter
 
 
 def _uses_wan(settings: DNSSettings, datacenter: str) -> bool:

@@ -23,6 +23,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.dns.address_answers import ADDRESS_BYTES
 from txconsul.dns.authoritative_responses import DNSSubject, Responder, refusal
 from txconsul.dns.cache import AnswerCache, CachedQuestion
 from txconsul.dns.catalog_lookups import DNSReader, IDoor, Instances, Lookups
@@ -32,6 +33,7 @@ from txconsul.dns.message import (
     NOTIMP,
     NXDOMAIN,
     SERVFAIL,
+    SRV,
     Malformed,
     Message,
     Question,
@@ -47,7 +49,8 @@ from txconsul.dns.queries import DNSQuery, form_of, is_supported, split_query
 from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.recursor import Recursor
 from txconsul.dns.settings import DNSSettings
-from txconsul.door.read_responses import ReadResponse
+from txconsul.dns.weights import Weigher, WeightedHosts
+from txconsul.door.read_responses import ReadResponse, View
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
@@ -142,7 +145,8 @@ class DNSServer:
         )
         resolve = None if self.recursor is None else self.recursor.resolve
         self._reader = DNSReader(self._door, settings, self.times, self._now_utc)
-        self._responder = Responder(self._reader, self._rng, self._now_utc, resolve, self._log)
+        self._weigher = Weigher(settings, self._network.clock) if settings.use_weights else None
+        self._responder = Responder(self._reader, self._rng, self._now_utc, resolve, self._log, self._weigher)
         self._watches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
 
     def with_token(self, token: str) -> DNSServer:
@@ -283,11 +287,13 @@ class DNSServer:
         subject: DNSSubject,
         reader: DNSReader,
         may_watch: bool = False,
+        weighted: WeightedHosts | None = None,
     ) -> _Response:
         """
         Make the response from the result of a read, with the entry that was made from the same result if there is one.
 
         @param may_watch: the result is of this agent's present state or cache.
+        @param weighted: the hosts of the result, if the query has waited for them.
         """
         if isinstance(result, Failure):
             return self._make_response(query, subject, result, None)
@@ -300,7 +306,12 @@ class DNSServer:
         assert subject.lookup is not None and subject.request is not None
         entry = self.cache.get(query.question)
         if entry is None or not entry.is_for(result.view):
-            addresses = self._responder.addresses(query.decoded, subject.lookup, result.value)
+            if self._weigher is not None and weighted is None and query.decoded.type in ADDRESS_BYTES:
+                hosts = self._weigher.hosts(query.decoded, subject.lookup, result.value, result.view)
+                if isinstance(hosts, Deferred):  # the result may be outdated by then, so it cannot be watched
+                    return hosts.addCallback(partial(self._on_instances, result, query, subject, reader, False))
+                weighted = hosts
+            addresses = self._responder.addresses(query.decoded, subject.lookup, result.value, weighted)
             entry = CachedQuestion(query.question, subject, result.view, addresses)
             self.cache.put(entry)
         # The agent's cache may return a current view that was made with earlier permissions.
@@ -308,9 +319,12 @@ class DNSServer:
         if view is not None and view.generation.is_current and entry.addresses is not None:
             self.cache.follow_view(entry, view)
         elif may_watch:
-            needed = result.value if entry.addresses is None else None
+            # Weighted hosts are cached with the view, which only a read returns.
+            is_weighted = self._weigher is not None and query.decoded.type != SRV
+            needed = result.value if entry.addresses is None and not is_weighted else None
             self.cache.watch(entry, ((health_service_nodes.name, subject.request),), needed)
-        return entry.response(query.question, query.form) or self._make_response(query, subject, result.value, entry)
+        cached = entry.response(query.question, query.form)
+        return cached or self._make_response(query, subject, result.value, entry, result.view)
 
     def _count_if_hidden(self, empty: ReadResponse[list[CheckServiceNode]]) -> bool:
         """Count a read that has found no instance because of the agent's token. Return whether that may be so."""
@@ -320,16 +334,22 @@ class DNSServer:
         return is_hidden is not False
 
     def _make_response(
-        self, query: DNSQuery, subject: DNSSubject, instances: Instances | Failure | None, entry: CachedQuestion | None
+        self,
+        query: DNSQuery,
+        subject: DNSSubject,
+        instances: Instances | Failure | None,
+        entry: CachedQuestion | None,
+        view: View | None = None,
     ) -> _Response:
         """
         Make a response from records, and keep it if that is possible.
 
         @param instances: the result of the subject's request, if it has one.
+        @param view: of that result.
         """
         edns = query.form.edns
         subnet = edns.subnet() if edns is not None and edns.options else ""
-        known = None if instances is None or subject.lookup is None else (subject.lookup, instances)
+        known = None if instances is None or subject.lookup is None else (subject.lookup, instances, view)
         lookups = Lookups(self._reader, subnet or query.client_address, known)
         response = _result_of(self._answer(query, subject, lookups))
         if isinstance(response, Deferred) or not lookups.is_cacheable:

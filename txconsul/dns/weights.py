@@ -1,0 +1,129 @@
+"""
+The choice of a service's addresses by the weights of its instances, for C{dns_config.use_weights}.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from math import floor
+from typing import Generic, NamedTuple, TypeVar
+
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.dns import resource_records as rr
+from txconsul.dns.catalog_lookups import Instances
+from txconsul.dns.message import Name, Question, lower_name
+from txconsul.dns.query_names import ParsedName
+from txconsul.dns.settings import DNSSettings
+from txconsul.door.read_responses import View
+from txconsul.driver import TimeSlicer
+from txconsul.steps import Steps, finish
+
+Item = TypeVar("Item", bound=Hashable)
+
+#: Instances that are weighed in one step.
+STEP_INSTANCES = 500
+#: Bytes in memory: of an empty L{WeightedHosts}, and of each address or host name in it.
+_TABLE_BYTES, _HOST_BYTES = 1200, 120
+
+
+class WeightedItems(Generic[Item]):
+    """
+    Items that are drawn by weight, without repetition. The time for a draw does not depend on their number.
+
+    Items are grouped by their weight, rounded up to a power of two. A draw picks an item by this rounded weight, and
+    accepts it with the probability C{weight / rounded}, which is above one half (rejection sampling).
+    """
+
+    def __init__(self) -> None:
+        self._weights: dict[Item, int] = {}
+        self._groups: dict[int, list[Item]] = {}
+
+    def __len__(self) -> int:
+        return len(self._weights)
+
+    def add(self, item: Item, weight: int) -> None:
+        """Add a new item. Its weight must be positive."""
+        self._weights[item] = weight
+        self._groups.setdefault(1 << (weight - 1).bit_length(), []).append(item)
+
+    def choose(self, count: int, random: Callable[[], float]) -> list[Item]:
+        """Draw up to C{count} items. C{random} returns a number from 0 to below 1."""
+        left = {rounded: len(self._groups[rounded]) for rounded in sorted(self._groups, reverse=True)}
+        total = sum([rounded * size for rounded, size in left.items()])
+        chosen: list[Item] = []
+        while total and len(chosen) < count:
+            point = floor(random() * total)
+            for rounded, size in left.items():
+                if point < rounded * size:
+                    break
+                point -= rounded * size
+            group, place = self._groups[rounded], point // rounded
+            if point % rounded < self._weights[item := group[place]]:
+                group[place], group[size - 1] = group[size - 1], item
+                left[rounded] -= 1
+                total -= rounded
+                chosen.append(item)
+        return chosen
+
+
+class WeightedHosts(NamedTuple):
+    """The hosts that may answer one question about a service. Host names are used only if there is no address."""
+
+    addresses: WeightedItems[bytes]
+    names: WeightedItems[Name]
+
+
+class Weigher:
+    """Makes the L{WeightedHosts} of a question once for each result of a read, and caches them with its view."""
+
+    def __init__(self, settings: DNSSettings, clock: IReactorTime) -> None:
+        self._settings = settings
+        self._slicer = TimeSlicer(clock)
+        self._waiting: dict[Hashable, list[Deferred[WeightedHosts]]] = {}
+
+    def hosts(
+        self, question: Question, lookup: ParsedName, instances: Instances, view: View | None
+    ) -> WeightedHosts | Deferred[WeightedHosts]:
+        """Return the hosts for a question; a Deferred if many instances have to be weighed first."""
+        form = WeightedHosts, lower_name(question.name), question.type
+        hosts: WeightedHosts | None = None if view is None else view.derived.get(form)
+        if hosts is not None:
+            return hosts
+        steps = self._weigh(question, lookup, instances, view, form)
+        if len(instances) <= STEP_INSTANCES:
+            return finish(steps)
+        if (key := (form, id(instances))) not in self._waiting:
+            self._slicer.queue(steps).addBoth(self._on_weighed, key)
+        self._waiting.setdefault(key, []).append(waiting := Deferred[WeightedHosts]())
+        return waiting
+
+    def _on_weighed(self, hosts: WeightedHosts, key: Hashable) -> None:
+        for waiting in self._waiting.pop(key):
+            waiting.callback(hosts)
+
+    def _weigh(
+        self, question: Question, lookup: ParsedName, instances: Instances, view: View | None, form: Hashable
+    ) -> Steps[WeightedHosts]:
+        datacenter = rr.datacenter_of(self._settings, lookup)
+        sums: dict[bytes | Name, int] = {}
+        for start in range(0, len(instances), STEP_INSTANCES):
+            for instance in rr.usable(instances[start : start + STEP_INSTANCES], lookup.port):
+                host, _ = rr.instance_host(self._settings, instance, datacenter, question)
+                target = rr.host_name(host) if isinstance(host, str) else rr.has_type(host, question.type) and host
+                if target:
+                    sums[target] = sums.get(target, 0) + max(rr.weight_of(instance), 0)
+            yield
+        hosts, are_all_zero = WeightedHosts(WeightedItems(), WeightedItems()), not any(sums.values())
+        for number, (target, weight) in enumerate(sums.items(), 1):
+            if weight or are_all_zero:
+                if isinstance(target, bytes):
+                    hosts.addresses.add(target, weight or 1)
+                else:
+                    hosts.names.add(target, weight or 1)
+            if number % STEP_INSTANCES == 0:
+                yield
+        if view is not None:
+            view.keep(form, hosts, _TABLE_BYTES + len(sums) * _HOST_BYTES)
+        return hosts
