@@ -8,7 +8,9 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.testing import StringTransport
 
+from tests.agent.caching import CachedServer
 from tests.endpoints.serving import Served
+from txconsul.caching.entry import FetchLimits
 from txconsul.dns.message import (
     AAAA,
     ANY,
@@ -180,6 +182,31 @@ class Asking:
     def answers(self, name: str, kind: str = "A", **more: Any) -> list[str]:
         """The answers to a question, in order of their text."""
         return sorted(map(show, self.ask(name, kind, **more).answer))
+
+
+class CachedAsking(Asking):
+    """An edge before an agent's cache."""
+
+    def __init__(self, limits: FetchLimits | None = None, **settings: Any) -> None:
+        super().__init__()
+        self.served = self.cached = CachedServer(limits)
+        self.register("first", "10.0.0.9")
+        self.register("second", "10.0.0.9")
+        self.server = DNSServer(
+            self.cached.cache,
+            DNSSettings(datacenter="dc1", use_cache=True, **settings),
+            self.network,  # type: ignore[arg-type]
+            Random(1),
+            Random(2),
+            lambda: NOW,
+        )
+
+    def send(self, packet: bytes, udp: bool = True) -> list[bytes]:
+        """Return the answer, which may need a turn of the reactor."""
+        sent = super().send(packet, udp)
+        if not sent:
+            self.cached.turn()
+        return sent
 
 
 def many(count: int, **settings: Any) -> Asking:

@@ -4,45 +4,16 @@ from __future__ import annotations
 
 from random import Random
 from socket import inet_ntoa
-from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from tests.agent.caching import CachedServer
-from tests.dns.asking import NOW, Asking, question
+from tests.dns.asking import CachedAsking, question
 from txconsul.caching.entry import FetchLimits
 from txconsul.dns.message import NXDOMAIN, decode
-from txconsul.dns.server import DNSServer
-from txconsul.dns.settings import DNSSettings
 from txconsul.errors import NoLeader, PermissionDenied
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest, ServiceQuery
-
-
-class CachedAsking(Asking):
-    """An edge before an agent's cache."""
-
-    def __init__(self, limits: FetchLimits | None = None, **settings: Any) -> None:
-        super().__init__()
-        self.served = self.cached = CachedServer(limits)
-        self.register("first", "10.0.0.9")
-        self.register("second", "10.0.0.9")
-        self.server = DNSServer(
-            self.cached.cache,
-            DNSSettings(datacenter="dc1", use_cache=True, **settings),
-            self.network,  # type: ignore[arg-type]
-            Random(1),
-            Random(2),
-            lambda: NOW,
-        )
-
-    def send(self, packet: bytes, udp: bool = True) -> list[bytes]:
-        """Return the answer, which may need a turn of the reactor."""
-        sent = super().send(packet, udp)
-        if not sent:
-            self.cached.turn()
-        return sent
 
 
 class NearClientTests(SynchronousTestCase):

@@ -14,8 +14,7 @@ from tests import slow
 from tests.agent.cluster.secured import ask
 from tests.agent.stored.restarting import RestartingTestCase
 from tests.counting import LineCounter, at_most_lines
-from tests.dns.asking import Asking, question, responses, show
-from tests.dns.test_cached import CachedAsking
+from tests.dns.asking import Asking, CachedAsking, question, responses, show
 from txconsul.dns import weights
 from txconsul.dns.message import decode
 from txconsul.dns.settings import DNSSettings

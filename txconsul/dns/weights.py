@@ -10,6 +10,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
 from txconsul.dns import resource_records as rr
 from txconsul.dns.catalog_lookups import Instances
@@ -99,7 +100,7 @@ class Weigher:
         self._waiting.setdefault(key, []).append(waiting := Deferred[WeightedHosts]())
         return waiting
 
-    def _on_weighed(self, hosts: WeightedHosts, key: Hashable) -> None:
+    def _on_weighed(self, hosts: WeightedHosts | Failure, key: Hashable) -> None:
         for waiting in self._waiting.pop(key):
             waiting.callback(hosts)
 
