@@ -70,7 +70,10 @@ class ConfigurationError(TxconsulError):
 
     @ivar key: the dotted key that is wrong, or an empty string.
     @ivar file: the file, flag or C{-hcl} fragment that set it last, or an empty string.
+    @ivar referenced_files: the files that its values refer to, as far as they were read.
     """
+
+    referenced_files: tuple[str, ...] = ()
 
     def __init__(self, message: str, key: str = "", file: str = "") -> None:
         super().__init__(mask_secrets(message))

@@ -41,6 +41,7 @@ from txconsul.agent.logs.twist import TwistLogs
 from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.configuration.own_files import DATA_FILES
+from txconsul.configuration.references import escape_references
 from txconsul.configuration.tls import resolve_tls_paths
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import FlagError, HelpRequested, UnknownFlag, defaults_text
@@ -125,7 +126,8 @@ class Options(dict[str, object]):
                 text = "Because of --rundir, some files are in {other}. Stop the agent, and move them to {data_dir}"
                 _log.warn(text, other=other, data_dir=data_dir)
             else:
-                flags = replace(flags, hcl=(*flags.hcl, f"data_dir = {quote(str(data_dir))}"))
+                value = escape_references(str(data_dir)) if flags.config_expand else str(data_dir)
+                flags = replace(flags, hcl=(*flags.hcl, f"data_dir = {quote(value)}"))
                 raw = {**configuration.raw, "data_dir": str(data_dir)}
                 self.configuration = msgspec.structs.replace(configuration, data_dir=str(data_dir), raw=raw)
         self.reread = partial(_load, flags, global_reactor())

@@ -61,6 +61,7 @@ FILES = {
     "entry.json": '{"Kind": "service-defaults", "Name": "web"}',
     "intention.json": '{"SourceName": "a", "DestinationName": "b", "Action": "allow"}',
     "keys.json": '[{"key": "a", "value": "YQ=="}]',
+    "references.hcl": 'data_dir = "data" bind_addr = "127.0.0.1" service { name = "${file:token}" }',
     "sso": "secret",
     "sso.oidc-logout": "https://id.example.com/logout",
     "templated.json": '{"TemplatedPolicy": {"builtin/service": [{"Name": "web"}]}}',

@@ -27,7 +27,7 @@ class FlagTests(SynchronousTestCase):
     def test_allOfConsuls(self) -> None:
         """All flags of Consul's agent exist; of ours C{-transport} and C{-dc}. The help lists each."""
         listed = {flag.name for flag in AGENT_FLAGS if not flag.hidden}
-        self.assertEqual(listed, {*NAMES.split(), "transport", "dc", "secure", "invitation-file"})
+        self.assertEqual(listed, {*NAMES.split(), "transport", "dc", "secure", "invitation-file", "config-expand"})
         self.assertEqual(len(listed), len(AGENT_FLAGS))
 
     def test_everyFlagSetsAKeyOfItsType(self) -> None:
@@ -39,7 +39,8 @@ class FlagTests(SynchronousTestCase):
             decoded = decode(flags.values, json=False)
             self.assertEqual((decoded.values, decoded.unknown), (flags.values, {}), flag.name)
             self.assertEqual(
-                len(flags.origins), 0 if flag.name in "config-dir config-file config-format dev hcl" else 1
+                len(flags.origins),
+                0 if flag.name in "config-dir config-expand config-file config-format dev hcl" else 1,
             )
 
     def test_values(self) -> None:

@@ -18,6 +18,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.build import build
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.configuration.host.info import HostInfo
+from txconsul.configuration.references import References
 from txconsul.configuration.sources import collect
 from txconsul.configuration.start_validation import validate_for_start
 from txconsul.configuration.tls import resolve_tls_paths
@@ -60,10 +61,16 @@ def load(
     if flags.rest:
         raise ConfigurationError(f"Unexpected extra arguments: [{' '.join(flags.rest)}]")
     host = host or HostInfo()
-    sources = collect(flags, defaults or {}, settings, received)
-    configuration, values = build(sources, flags.dev, host)
-    configuration = resolve_tls_paths(msgspec.structs.replace(configuration, plugins=tuple(plugins)), flags.directory)
-    validate(configuration, values, host)
-    if for_start:
-        validate_for_start(configuration)
-    return msgspec.structs.replace(configuration, warnings=tuple(map(mask_secrets, values.warnings)))
+    references = References(flags.config_expand, host.environment)
+    with references.explaining_errors():
+        sources = collect(flags, references, defaults or {}, settings, received)
+        configuration, values = build(sources, flags.dev, host)
+        configuration = msgspec.structs.replace(configuration, plugins=tuple(plugins))
+        configuration = resolve_tls_paths(configuration, flags.directory)
+        validate(configuration, values, host)
+        if for_start:
+            validate_for_start(configuration)
+    if references.files:
+        references.private_contents.hide_in_log()
+    warnings = [*map(references.hide_in_message, values.warnings), *references.hints.values()]
+    return msgspec.structs.replace(configuration, warnings=tuple(map(mask_secrets, warnings)))

@@ -12,6 +12,7 @@ import msgspec
 
 from txconsul.configuration.addresses import ListenAddress, is_wildcard
 from txconsul.configuration.merged_values import MergedValues
+from txconsul.configuration.references import References
 from txconsul.configuration.sections.agent import (
     DNS,
     HTTP,
@@ -75,6 +76,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     @ivar raw: all values by dotted key, as merged.
     @ivar origins: dotted key to the file or flag that set it.
     @ivar files: the configuration files that were read, and the directories that were given.
+    @ivar references: the files that values came from, with C{-config-expand}.
     @ivar warnings: for the user, in order.
     @ivar plugins: those that a program gave to its agent, for C{PluginKind.including}.
     """
@@ -417,6 +419,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     raw: Mapping[str, object]
     origins: Mapping[str, str]
     files: tuple[str, ...]
+    references: References
     warnings: tuple[str, ...]
     plugins: tuple[object, ...] = ()
 

@@ -108,6 +108,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
         "raw": {key: values.get(key) for key in leaves(sources.values)},
         "origins": dict(sources.origins),
         "files": tuple(sources.files),
+        "references": sources.references,
         "warnings": (),
     }
     if values.get("allow_proxy_protocol_from") is None:  # no default, since the lists of files are added to that

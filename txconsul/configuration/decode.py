@@ -8,9 +8,11 @@ case, a list with one element stands for that element (blocks of HCL are such li
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from txconsul.configuration.references import UnresolvedReference, is_one_reference
 from txconsul.configuration.schema import CONFIGURATION
 from txconsul.configuration.value_types import (
     STRING,
@@ -38,6 +40,11 @@ _INTEGER_RANGES = {
 _HINTS_MAX = 20
 #: The result for a value that is null or invalid.
 _OMIT = object()
+#: A number that a reference gives. A leading zero is refused, since HCL would read it as octal.
+_NUMBER = re.compile(r"[-+]?(0|[1-9][0-9]{0,29})(?P<fraction>(\.[0-9]+)?([eE][-+]?[0-9]{1,2})?)")
+
+#: Replaces the references in a value. It also gets the dotted key, and whether the setting is a string.
+Expand = Callable[[str, str, bool], str]
 
 
 @dataclass
@@ -53,7 +60,11 @@ class Decoded:
 
 
 def decode(
-    raw: dict[str, object], json: bool, block: BlockKind = CONFIGURATION, place: Callable[[str], str] = lambda key: ""
+    raw: dict[str, object],
+    json: bool,
+    block: BlockKind = CONFIGURATION,
+    place: Callable[[str], str] = lambda key: "",
+    expand: Expand = lambda text, key, is_string: text,
 ) -> Decoded:
     """
     Validate and convert the values of one file.
@@ -61,9 +72,9 @@ def decode(
     @param raw: as the parsers give it.
     @param json: whether it was JSON, where errors call every number a float.
     @param place: returns the suffix for errors about a dotted key, such as its line number.
-    @raise ConfigurationError: one or more values have a wrong type.
+    @raise ConfigurationError: one or more values have a wrong type, or an unresolved reference.
     """
-    decoder = _Decoder("float64" if json else "int", place)
+    decoder = _Decoder("float64" if json else "int", place, expand)
     values = decoder.decode_fields(block, raw, "")
     if decoder.errors:
         errors = sorted(decoder.errors)
@@ -75,7 +86,8 @@ def decode(
 
 
 class _Decoder:
-    def __init__(self, integer_type: str, place: Callable[[str], str]) -> None:
+    def __init__(self, integer_type: str, place: Callable[[str], str], expand: Expand) -> None:
+        self._expand = expand
         self._integer_type = integer_type
         self._place = place
         self.unknown: dict[str, str] = {}
@@ -139,7 +151,7 @@ class _Decoder:
         if not isinstance(raw, dict):
             return self._add_error(name, f"'{name}' expected a map, got '{self._go_kind(raw)}'")
         if isinstance(kind, Opaque):
-            return {key: opaque(value) for key, value in raw.items()}
+            return self._expand_all({key: opaque(value) for key, value in raw.items()}, name)
         if not isinstance(kind, (Map, BlockMap)):
             raise TypeError(f"no decoder for {kind!r}")
         entries = {}
@@ -164,16 +176,46 @@ class _Decoder:
                 elements.append(decoded)
         return elements
 
+    def _expand_all(self, raw: object, name: str, is_string: bool = True) -> object:
+        """Return a value with the references in all of its strings replaced."""
+        if isinstance(raw, dict):
+            return {key: self._expand_all(value, f"{name}.{key}") for key, value in raw.items()}
+        if isinstance(raw, list):
+            return [self._expand_all(value, f"{name}[{index}]") for index, value in enumerate(raw)]
+        try:
+            return self._expand(raw, name, is_string) if isinstance(raw, str) and "${" in raw else raw
+        except UnresolvedReference as error:
+            return self._add_error(name, str(error))
+
+    def _convert_reference(self, kind: Scalar, reference: str, name: str) -> object:
+        """Return the number or boolean that a reference gives, or the reference if it is not replaced."""
+        text = self._expand_all(reference, name, is_string=False)
+        if not isinstance(text, str) or text == reference:
+            return text
+        text = text.strip().lower()
+        if kind.name == "bool":
+            if text in ("true", "false"):
+                return text == "true"
+            expected = "true or false"
+        else:
+            number, is_float = _NUMBER.fullmatch(text), kind.name == "float64"
+            if number and (is_float or not number["fraction"]):
+                return float(text) if is_float else int(text)
+            expected = f"a {'decimal' if is_float else 'whole'} number without leading zeros"
+        return self._add_error(name, f"'{name}' expected {expected}, but {reference} has another value")
+
     def _decode_scalar(self, kind: Scalar, raw: object, name: str) -> object:
-        if raw is None:
+        if isinstance(raw, str) and kind.name == "string":
+            return self._expand_all(raw, name)
+        if isinstance(raw, str) and is_one_reference(raw):
+            raw = self._convert_reference(kind, raw, name)
+        if raw is None or raw is _OMIT:
             return _OMIT
         expected = kind.name
         number = raw if isinstance(raw, (int, float)) and not isinstance(raw, bool) else None
         is_float = self._integer_type == "float64"
         displayed = float(number) if number is not None and is_float and abs(number) < 1e300 else raw
         if expected == "bool" and isinstance(raw, bool):
-            return raw
-        if expected == "string" and isinstance(raw, str):
             return raw
         if expected == "float64" and number is not None:
             return float(number)

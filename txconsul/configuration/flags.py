@@ -40,10 +40,11 @@ class AgentFlags:
     @ivar values: keys of a configuration file and their values.
     @ivar origins: dotted key to the flag that set it.
     @ivar config_files: files and directories in their order.
+    @ivar config_expand: replace the references to variables and files in values.
     @ivar hcl: fragments given with C{-hcl}.
     @ivar warnings: about flags of older versions.
     @ivar rest: arguments after the flags.
-    @ivar directory: where relative paths of TLS files start; empty for the working directory.
+    @ivar directory: where relative paths of TLS files and of C{-hcl} start; empty for the working directory.
     """
 
     values: dict[str, object] = field(default_factory=dict)
@@ -55,6 +56,7 @@ class AgentFlags:
     warnings: tuple[str, ...] = ()
     rest: tuple[str, ...] = ()
     directory: str = ""
+    config_expand: bool = False
 
 
 _CONFIG_FILES = "config-files"
@@ -89,6 +91,7 @@ AGENT_FLAGS: tuple[Flag, ...] = (
         "Directory whose .json and .hcl files are read, in the order of their names. May be repeated.",
         into=_CONFIG_FILES,
     ),
+    Flag("config-expand", OPTIONAL_BOOL, "Replace ${env:NAME} and ${file:PATH} in the values of files and of -hcl."),
     Flag("config-file", LIST, "File to read, JSON or HCL by its extension. May be repeated.", into=_CONFIG_FILES),
     Flag("config-format", TEXT, "Format of all files whatever their extension: 'hcl' or 'json'."),
     Flag("dc", OPTIONAL_STRING, "Short for -datacenter.", into="datacenter"),
@@ -156,4 +159,5 @@ def agent_flags(arguments: Sequence[str]) -> AgentFlags:
         tuple(parsed["hcl"]),
         tuple(warnings),
         tuple(parsed.rest),
+        config_expand=bool(parsed["config-expand"]),
     )

@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 from txconsul.configuration.decode import decode
 from txconsul.configuration.deprecated import move_deprecated
@@ -20,6 +21,7 @@ from txconsul.configuration.flags import AgentFlags
 from txconsul.configuration.merge import fold_single, leaves, merge, split_lists
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.own_files import DATA_FILES, is_own_file
+from txconsul.configuration.references import References
 from txconsul.configuration.schema import DEFAULTS, DEV, FIXED, FIXED_DEV
 from txconsul.errors import ConfigurationError, several
 from txconsul.language.hcl.key_line_numbers import KeyLines
@@ -51,11 +53,12 @@ _ENTERPRISE = (
 
 @dataclass(frozen=True)
 class _Source:
-    """The text of a file or of a C{-hcl} flag."""
+    """The text of a file or of a C{-hcl} flag. The relative paths of its references start at C{directory}."""
 
     name: str
     format: str
     text: str
+    directory: str
 
 
 @dataclass
@@ -72,6 +75,7 @@ class MergedSources:
     origins: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     files: list[str] = field(default_factory=list)
+    references: References = field(default_factory=References)
 
     def add(self, values: dict[str, object], name: str = "") -> None:
         """Merge one more source."""
@@ -81,11 +85,16 @@ class MergedSources:
 
 
 def collect(
-    flags: AgentFlags, caller_defaults: Mapping[str, object], settings: str = "", received: Mapping[str, object] = {}
+    flags: AgentFlags,
+    references: References,
+    caller_defaults: Mapping[str, object],
+    settings: str = "",
+    received: Mapping[str, object] = {},
 ) -> MergedSources:
     """
     Read and merge all sources.
 
+    @param references: expands the values of all sources but C{caller_defaults} and C{received}.
     @param caller_defaults: the caller's defaults, which files override.
     @param settings: JSON from a program, which overrides the files.
     @param received: the settings from the servers.
@@ -93,7 +102,7 @@ def collect(
     """
     if flags.config_format not in ("", "hcl", "json"):
         raise ConfigurationError("config: -config-format must be either 'hcl' or 'json'", file="-config-format")
-    sources = MergedSources(warnings=list(flags.warnings))
+    sources = MergedSources(warnings=list(flags.warnings), references=references)
     sources.add(DEFAULTS)
     if flags.dev:
         sources.add(DEV)
@@ -107,20 +116,20 @@ def collect(
     for path in flags.config_files:
         if not os.path.isdir(path):
             _validate_file(path, flags.config_format)
-            _add_file(sources, path, flags.config_format)
+            _add_file(sources, path, flags.config_format, os.path.dirname(path))
             continue
         for file in _files_in(path):
             try:
                 has_format = _format_of(file, flags.config_format)
-                listed[file] = _add_file(sources, file, flags.config_format) if has_format else None
+                listed[file] = _add_file(sources, file, flags.config_format, path) if has_format else None
             except ConfigurationError as error:
                 listed[file] = error
-    _add_source(sources, _Source(_PROGRAM, "json", settings))
+    _add_source(sources, _Source(_PROGRAM, "json", settings, flags.directory))
     _warn_enterprise(flags.values, sources.warnings)
     sources.add(values)
     sources.origins.update(flags.origins)
     for index, hcl in enumerate(flags.hcl):
-        _add_source(sources, _Source(f"flags-{index}.hcl", "hcl", hcl))
+        _add_source(sources, _Source(f"flags-{index}.hcl", "hcl", hcl, flags.directory))
     _validate_listed_files(sources, listed)
     sources.add(FIXED)
     if flags.dev:
@@ -181,7 +190,8 @@ def _add_source(sources: MergedSources, source: _Source) -> dict[str, object]:
 
     try:
         raw = parse_object(source.text, warn) if source.format == "json" else parse_hcl(source.text, warn=warn)
-        decoded = decode(raw, json=source.format == "json", place=place)
+        expand = partial(sources.references.expand, source.name, source.directory)
+        decoded = decode(raw, json=source.format == "json", place=place, expand=expand)
     except (HCLError, BadJSONText) as error:
         raise ConfigurationError(f"failed to parse {source.name}: {error}", file=source.name) from None
     except ConfigurationError as error:
@@ -230,9 +240,9 @@ def _format_of(path: str, forced_format: str) -> str:
     return forced_format or next((name for name in ("json", "hcl") if path.lower().endswith("." + name)), "")
 
 
-def _add_file(sources: MergedSources, path: str, forced_format: str) -> dict[str, object]:
-    """Read and merge a file, and return its values."""
-    values = _add_source(sources, _read_file(path, forced_format, sources.warnings))
+def _add_file(sources: MergedSources, path: str, forced_format: str, directory: str) -> dict[str, object]:
+    """Read and merge a file, and return its values. @param directory: as it was given, with its links."""
+    values = _add_source(sources, _read_file(path, forced_format, directory, sources.warnings))
     sources.files.append(path)
     return values
 
@@ -267,7 +277,7 @@ def _files_in(path: str) -> Iterator[str]:
             yield file
 
 
-def _read_file(path: str, forced_format: str, warnings: list[str]) -> _Source:
+def _read_file(path: str, forced_format: str, directory: str, warnings: list[str]) -> _Source:
     try:
         with open(path, "rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
@@ -281,7 +291,7 @@ def _read_file(path: str, forced_format: str, warnings: list[str]) -> _Source:
         text = decode_text(data, path, warnings.append if form == "json" else None)
     except BadText as error:
         raise ConfigurationError(f"failed to parse {error}", file=path) from None
-    return _Source(path, form, text)
+    return _Source(path, form, text, directory)
 
 
 def _open_error(prefix: str, path: str, error: OSError) -> ConfigurationError:

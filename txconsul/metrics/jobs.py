@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from math import inf, nan
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from txconsul.language.file_contents import without_file_contents
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.operator.jobs import (
     AGENT,
@@ -238,7 +239,7 @@ def public_text(error: BaseException | str) -> str:
     >>> public_text("GET https://me:pw@example.com/a?signature=1 failed")
     'GET https://<hidden>@example.com/a?<hidden> failed'
     """
-    line = " ".join(str(error)[: 10 * ERROR_LENGTH_MAX].split()) or type(error).__name__
+    line = " ".join(without_file_contents(str(error))[: 10 * ERROR_LENGTH_MAX].split()) or type(error).__name__
     for secret in _SECRETS:
         line = re.sub(secret, r"\1<hidden>", line, flags=re.IGNORECASE)
     return line[:ERROR_LENGTH_MAX]
@@ -257,7 +258,7 @@ class Job:
         @param seconds: reads the reactor's clock.
         @param subject: which one of its kind.
         """
-        self.name, self.subject = name, subject
+        self.name, self.subject = name, without_file_contents(subject)
         self._kind = KINDS[name]
         self._seconds = seconds
         self.reset()

@@ -169,7 +169,10 @@ class Agent(ReportingMultiService):
             from txconsul.agent.lifecycle.auto_reload_config import ChangedFiles, files_of
 
             ChangedFiles(
-                lambda: files_of(self.reloading.current), self.reloading.hang_up, clock, stores.configuration
+                lambda: files_of(self.reloading.current, self.reloading.refused_files),
+                self.reloading.hang_up,
+                clock,
+                stores.configuration,
             ).setServiceParent(self)
 
     def _make_watcher(self, cursors: Cursors, watch: ConfiguredWatch) -> Watcher:

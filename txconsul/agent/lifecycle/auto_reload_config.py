@@ -9,7 +9,7 @@ Source: Consul's documentation of -auto-reload-config.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -25,9 +25,13 @@ from txconsul.storage.disk_thread import Inline, Worker
 INTERVAL_SECONDS = 1.0
 
 
-def files_of(configuration: AgentConfiguration) -> Iterator[str]:
-    """The files that a configuration was read from, and its certificates and keys. This reads directories."""
-    yield from configuration.files
+def files_of(configuration: AgentConfiguration, refused: Iterable[str] = ()) -> Iterator[str]:
+    """
+    Yield the files that a configuration was read from, and its certificates and keys. This reads directories.
+
+    @param refused: the files that a refused configuration refers to. One of them may be corrected or created.
+    """
+    yield from (*configuration.files, *configuration.references.files, *refused)
     yield from _unread_files(configuration)
     tls = configuration.tls
     for protocol in (tls.internal_rpc, tls.https, tls.grpc):

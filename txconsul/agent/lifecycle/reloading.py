@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.agent.reloadable import Change, Part, at_once
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.errors import TxconsulError, Unavailable
+from txconsul.errors import ConfigurationError, TxconsulError, Unavailable
 from txconsul.metrics.jobs import Job
 from txconsul.steps import Steps, finish
 from txconsul.storage.disk_thread import Inline, Worker
@@ -44,6 +44,7 @@ class Reloading:
     Reloads the configuration of one agent, one reload at a time. Requests during a reload share the next one.
 
     @ivar current: the configuration in use.
+    @ivar refused_files: the files that the configuration of the last reload refers to, if that has failed.
     """
 
     _log = Logger("txconsul.agent")
@@ -71,6 +72,7 @@ class Reloading:
         self._run_steps = run_steps
         self._job = job or Job("reload", lambda: 0.0)
         self.current = configuration
+        self.refused_files: tuple[str, ...] = ()
         self._reread = reread
         self._reloaded = reloaded
         self._parts = parts
@@ -104,10 +106,16 @@ class Reloading:
         self._waiting = None
         if self._reread is None or self._stopped:
             return
-        configuration = await self._worker.run(self._reread)
-        await self._check(configuration)
-        await self._apply(configuration, self._parts)
-        self.current = configuration
+        try:
+            configuration = await self._worker.run(self._reread)
+        except ConfigurationError as error:
+            self.refused_files = error.referenced_files
+            raise
+        self.refused_files = tuple(configuration.references.files)
+        with configuration.references.explaining_errors():
+            await self._check(configuration)
+            await self._apply(configuration, self._parts)
+        self.current, self.refused_files = configuration, ()
         for warning in configuration.warnings:
             self._log.warn("{text}", text=warning)
         self._reloaded(configuration)

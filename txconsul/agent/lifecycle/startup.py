@@ -28,6 +28,7 @@ from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.configuration import AgentConfiguration
 from txconsul.errors import Corrupt, EntryFailed, TxconsulError
 from txconsul.interfaces import INetwork
+from txconsul.language.file_contents import without_file_contents
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
@@ -254,6 +255,10 @@ def repeat_failed_entry(reason: Failure) -> None:
 
 def explain_error(error: BaseException) -> str:
     """The text of an error that ends the agent, with a remedy if there is one."""
+    return without_file_contents(_with_remedy(error))
+
+
+def _with_remedy(error: BaseException) -> str:
     if isinstance(error, PermissionError) and error.filename:
         return explain_denial(error.filename)
     if isinstance(error, EntryFailed):

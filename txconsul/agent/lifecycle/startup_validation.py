@@ -66,6 +66,15 @@ def load_and_validate(
 
 def validate_configuration(configuration: AgentConfiguration, reactor: Any, *, here: bool = True) -> AgentConfiguration:
     """Check a loaded configuration; see L{load_and_validate}. With C{here}, create the data directory."""
+    references = configuration.references
+    with references.explaining_errors():
+        added = _find_warnings(configuration, reactor, here)[len(configuration.warnings) :]
+    warnings = (*configuration.warnings, *map(references.hide_in_message, added))
+    return msgspec.structs.replace(configuration, warnings=warnings)
+
+
+def _find_warnings(configuration: AgentConfiguration, reactor: Any, here: bool) -> list[str]:
+    """Apply all rules, and return the configuration's warnings followed by the new ones."""
     configuration, network = check(configuration), ReactorNetwork(reactor)
     warnings = [*configuration.warnings]
     apply_rules(configuration, network, _RULES, warnings.append)
@@ -86,7 +95,7 @@ def validate_configuration(configuration: AgentConfiguration, reactor: Any, *, h
         warnings.append(f"on this machine, an agent would not start: {error}")
     if not here:  # an agent checks them in threads, since they may hang
         warnings += [f"on this machine, an agent could not write to {problem}" for problem in _unusable(configuration)]
-    return msgspec.structs.replace(configuration, warnings=tuple(warnings))
+    return warnings
 
 
 def apply_rules(

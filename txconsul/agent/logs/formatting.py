@@ -28,6 +28,7 @@ from zope.interface import implementer
 
 from txconsul.agent.logs.thread import LogThread, Out
 from txconsul.errors import error_text
+from txconsul.language.file_contents import without_file_contents
 
 if TYPE_CHECKING:
     from txconsul.agent.logs.watch import LogDestination
@@ -76,13 +77,17 @@ def _format_message(event: LogEvent) -> str:
     text = formatEvent(event | empty if empty else event)
     failure = event.get("log_failure")
     # An error that was raised deliberately needs no traceback.
-    return f"{text}: {error_text(failure)}" if failure and isinstance(failure.value, TxconsulError) else text
+    if failure and isinstance(failure.value, TxconsulError):
+        text = f"{text}: {error_text(failure)}"
+    return without_file_contents(text)
 
 
 def _traceback(event: LogEvent) -> str:
     """Return the traceback of an unexpected error; otherwise an empty string."""
     failure = event.get("log_failure")
-    return "" if failure is None or isinstance(failure.value, TxconsulError) else failure.getTraceback()
+    if failure is None or isinstance(failure.value, TxconsulError):
+        return ""
+    return without_file_contents(failure.getTraceback())
 
 
 def _escape(text: str) -> str:

@@ -20,10 +20,12 @@ from txconsul.codec.json import PlainMap, to_plain
 from txconsul.configuration.addresses import ListenAddress
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.listen_addresses import datagram_addresses
+from txconsul.configuration.references import is_file_reference
 from txconsul.configuration.schema import COMPUTED, SETTINGS
 from txconsul.configuration.value_types import BOOL, DURATION, FLOAT, INT, STRING, Scalar, ValueKind
 from txconsul.connect.ca_settings import is_common_setting
 from txconsul.language.duration import SECOND, BadDuration, format_duration, parse_duration
+from txconsul.language.file_contents import FileContents
 
 HIDDEN = "hidden"
 _SECRET = ("key", "token", "secret", "password", "authorization")
@@ -85,7 +87,7 @@ def without_secrets(value: object, name: str = "") -> Any:
     if isinstance(value, str):
         if name in ("RetryJoinLAN", "RetryJoinWAN", "PrimaryGateways", "ServerAddresses"):
             return " ".join(_hide_secret_part(word) for word in value.split())
-        if name not in _HARMLESS and _is_secret(name):
+        if name not in _HARMLESS and _is_secret(name) and not is_file_reference(value):
             return HIDDEN
     return value
 
@@ -98,6 +100,15 @@ def _is_secret(name: str) -> bool:
 def _hide_secret_part(word: str) -> str:
     """Hide the value of one C{key=value} part of a cloud auto-join entry, if needed."""
     return f"{word.partition('=')[0]}={HIDDEN}" if _is_secret(word) else word
+
+
+def _with_references(value: object, contents: FileContents) -> Any:
+    """Return a value with references instead of the contents of files."""
+    if isinstance(value, dict):
+        return {key: _with_references(item, contents) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_with_references(item, contents) for item in value]
+    return contents.hide(value) if isinstance(value, str) else value
 
 
 def debug_config(configuration: AgentConfiguration, node_id: str) -> dict[str, object]:
@@ -143,6 +154,8 @@ def debug_config(configuration: AgentConfiguration, node_id: str) -> dict[str, o
         settings = config["ConnectCAConfig"].items()
         config["ConnectCAConfig"] = {name: value if is_common_setting(name) else HIDDEN for name, value in settings}
     config["DNSAddrs"] = _dns_urls(configuration)
+    if configuration.references.files:
+        config = _with_references(config, configuration.references.contents)
     return PlainMap({name: to_plain(without_secrets(value, name)) for name, value in sorted(config.items())})
 
 

@@ -14,7 +14,7 @@ from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import AGENT_ONLY_FLAGS, CLIENT_FLAGS, TENANCY_FLAGS
 from txconsul.codec.apipath import api_path
-from txconsul.language.go.flags import INT, KEY_VALUES, LIST, STRING, Flag
+from txconsul.language.go.flags import BOOL, INT, KEY_VALUES, LIST, STRING, Flag
 from txconsul.language.go.strconv import atoi
 from txconsul.language.ip_addresses import parse_ip
 
@@ -89,6 +89,7 @@ def _looks_like_ip(text: str) -> bool:
     return len(parts) > 4 and sum(part.isascii() and part.isdigit() for part in parts) > 2
 
 
+_EXPAND_FLAG = Flag("config-expand", BOOL, "Replace ${env:NAME} and ${file:PATH} in the values of the files.")
 _SERVICE_FLAGS = (
     Flag("address", STRING, "Address of the service. Without it, the node's."),
     Flag("id", STRING, "ID of the service, unique at the agent. Without it, the name."),
@@ -102,7 +103,7 @@ _SERVICE_FLAGS = (
 )
 
 
-@command(*_SERVICE_FLAGS, *CLIENT_FLAGS, *AGENT_ONLY_FLAGS, *TENANCY_FLAGS, arguments=MANY)
+@command(_EXPAND_FLAG, *_SERVICE_FLAGS, *CLIENT_FLAGS, *AGENT_ONLY_FLAGS, *TENANCY_FLAGS, arguments=MANY)
 def register(call: Call) -> None:
     """
     Usage: txconsul services register [options] [FILE...]
@@ -187,6 +188,7 @@ def _services_of_files(call: Call) -> list[dict[str, object]]:
 
 
 @command(
+    _EXPAND_FLAG,
     Flag("id", STRING, "ID of the service, instead of files."),
     *CLIENT_FLAGS,
     *AGENT_ONLY_FLAGS,
@@ -241,7 +243,9 @@ def _definitions_of_files(call: Call) -> list[ServiceDefinition]:
     from txconsul.records.catalog.services import ServiceDefinition
 
     try:
-        configuration = load(AgentFlags(dev=True, config_files=tuple(call.rest)))
+        configuration = load(
+            AgentFlags(dev=True, config_files=tuple(call.rest), config_expand=call.flags["config-expand"])
+        )
     except ConfigurationError as error:
         hint = "\nA service is defined as: service { name = ... }" if error.key.lower() in _SERVICE_KEYS else ""
         raise Failed(f"Error: {str(error).rstrip()}{hint}") from None

@@ -8,6 +8,7 @@ from txconsul.language.go.flags import BOOL, STRING, Flag
 
 
 @command(
+    Flag("config-expand", BOOL, "Replace ${env:NAME} and ${file:PATH} in the values of the files."),
     Flag("config-format", STRING, "Format of all files whatever their extension: 'hcl' or 'json'."),
     Flag("quiet", BOOL, "Show nothing if there is no error."),
     repeats_errors=True,
@@ -39,12 +40,12 @@ def run(call: Call) -> None:
     from txconsul.configuration import ConfigurationError
     from txconsul.configuration.flags import AgentFlags
 
+    flags = AgentFlags(config_files=tuple(call.rest), config_format=form, config_expand=call.flags["config-expand"])
     with failing("Config validation failed", ConfigurationError):
-        configuration = load_and_validate(
-            AgentFlags(config_files=tuple(call.rest), config_format=form), Clock(), here=False
-        )
+        configuration = load_and_validate(flags, Clock(), here=False)
     if call.flags["quiet"]:
         return
-    for warning in (*configuration.warnings, *missing_libraries(configuration)):
+    missing = map(configuration.references.contents.hide, missing_libraries(configuration))
+    for warning in (*configuration.warnings, *missing):
         call.print_error(warning)
     call.print("Configuration is valid!")

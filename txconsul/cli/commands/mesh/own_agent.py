@@ -31,9 +31,10 @@ class OwnAgent:
         return None if response.status == 403 else response.fields()
 
     def setting(self, name: str) -> Any:
-        """A value of its C{DebugConfig}; None if it cannot be read."""
+        """A value of its C{DebugConfig}; None if it cannot be read, or if the agent hides it as a file's content."""
         with suppress(ApiError):
-            return ((self.description or {}).get("DebugConfig") or {}).get(name)
+            value = ((self.description or {}).get("DebugConfig") or {}).get(name)
+            return None if "${file:" in str(value) else value
         return None
 
     def is_dual_stack(self, registration: Mapping[str, Any]) -> bool:
