@@ -177,7 +177,7 @@ def cases() -> list[Case]:
         Case("dns/queries.py", address, "server"),
         Case("dns/authoritative_responses.py", address, "server", ("dns",)),
         Case("api/audit_log.py", key, "far_server"),
-        Case("endpoints/kv/pages.py", _get("txconsul/kv?prefix=app/&limit=20", token=_WATCHER % 0), "server"),
+        Case("methods/kv/pages.py", _get("txconsul/kv?prefix=app/&limit=20", token=_WATCHER % 0), "server"),
         Case("state/query_template.py", _get("query/tagged-svc1/execute"), "server"),
         Case("api/agent/prometheus.py", metrics, "server"),
         Case("instances", watch, "server"),

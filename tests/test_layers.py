@@ -39,7 +39,7 @@ PACKAGES = {
         *("process", "runner", "driver", "following", "load", "consensus", "gossip"),
         *("rpc", "yamux", "grpc", "http", "http2", "transports"),
     ],
-    4: ["door", "endpoints"],
+    4: ["door", "methods", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
     6: [
         *("configuration", "agent", "leader", "providers", "proxy", "simulation", "testing"),
@@ -60,7 +60,7 @@ BEYOND = {
     "children": ["system"],
     "storage": ["system"],
     "door": ["acl", "caching", "connect", "driver", "load", "serf", "state"],
-    "endpoints": ["acl", "caching", "connect", "serf", "state"],
+    "methods": ["acl", "caching", "connect", "serf", "state"],
     "api": ["driver", "http", "load"],
     "ui": ["http"],
     "dns": ["driver", "load"],

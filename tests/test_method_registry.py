@@ -7,8 +7,8 @@ from inspect import unwrap
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.door.method_registry import METHODS, call_method
-from txconsul.endpoints.kv import keys
 from txconsul.errors import PermissionDenied
+from txconsul.methods.kv import keys
 from txconsul.records.query import Context
 
 

@@ -12,7 +12,7 @@ Consul, built anew in Python on Twisted. This is where its parts are; docs/inter
   - Certificates at an agent: C{agent.mesh.leaf_certificates} caches those of services. Its own come from
     C{agent.certificates}, or with C{-secure} from C{agent.secure}.
   - A request: C{http} parses it, and C{api} turns it into a call. C{door} resolves its token, and forwards it by C{rpc}
-    or calls its function in C{endpoints}. That reads the C{state}, or proposes a command to C{consensus}.
+    or calls its function in C{methods}. That reads the C{state}, or proposes a command to C{consensus}.
 """
 
 #: Between releases, the next one with C{.dev0}.

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.caching.entry import FetchLimits

@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.agent.checks.check_types import CheckEnvironment
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.local.antientropy import AntiEntropy

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 import txconsul
 from tests import slow
 from txconsul.agent.server.endpoint_modules import MODULES
-from txconsul.endpoints.methods import NOT_IMPORTED
+from txconsul.methods.all_methods import NOT_IMPORTED
 
 
 def loaded_by(*modules):
@@ -95,7 +95,7 @@ print(*sys.modules)
 
     def test_all_methods(self):
         """The modules that the table of methods leaves out declare none."""
-        code = f"from txconsul.endpoints.methods import METHODS as m; print(len(m)); import {', '.join(NOT_IMPORTED)}"
+        code = f"from txconsul.methods.all_methods import METHODS as m; print(len(m)); import {', '.join(NOT_IMPORTED)}"
         before, after = output_of(f"{code}; print(len(m))").split()
         self.assertEqual(before, after)
 
@@ -120,7 +120,7 @@ print(*sys.modules)
         package = Path(txconsul.__file__).parent
         imported = {
             node.module
-            for folder in ("endpoints", "records/config_entry")
+            for folder in ("methods", "records/config_entry")
             for path in (package / folder).rglob("*.py")
             for function in ast.walk(ast.parse(path.read_text()))
             if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.remote_exec import (
     BUFFER_BYTES_MAX,

@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.request_target import ReadDefaults
 from txconsul.api.route_table import ROUTES

@@ -7,8 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking
 from txconsul.api.kv.extensions import call_extension
-from txconsul.endpoints.kv.pages import page
 from txconsul.errors import NotYetUpgraded, PermissionDenied, UnknownMethod
+from txconsul.methods.kv.pages import page
 from txconsul.records.query import Context
 
 

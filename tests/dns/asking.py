@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.internet.testing import StringTransport
 
 from tests.agent.caching import CachedServer
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.caching.entry import FetchLimits
 from txconsul.dns.message import (
     AAAA,

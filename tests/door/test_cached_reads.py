@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from tests.endpoints.serving import Served, evaluated
+from tests.methods.serving import Served, evaluated
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
@@ -22,8 +22,8 @@ from txconsul.door.cached_reads import Views
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import View
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest, PermissionDenied
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.requests import ChecksInStateRequest, DCSpecificRequest, ServiceSpecificRequest

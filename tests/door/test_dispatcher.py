@@ -9,7 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.door.key_requests import get, put
-from tests.endpoints.serving import SECOND, Served
+from tests.methods.serving import SECOND, Served
 from txconsul.codec.gomsgpack import decode
 from txconsul.door.door_context import AgentStatus, NextHop
 from txconsul.door.method_registry import Rule

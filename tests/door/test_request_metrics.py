@@ -8,8 +8,8 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.door.guarded import Guarded
-from tests.endpoints.serving import Served
-from txconsul.endpoints.methods import METHODS
+from tests.methods.serving import Served
+from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.names import METRICS
 from txconsul.records.acl.objects import ACLAuthMethod, ACLAuthMethodBatchSetRequest
 from txconsul.records.acl.requests import ACLLogoutRequest

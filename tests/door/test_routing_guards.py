@@ -6,7 +6,7 @@ from unittest.mock import Mock
 from msgspec.structs import replace
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred, succeed
 
-from tests.endpoints.acl.permitted import EndpointTestCase, permitted
+from tests.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.blocking_query import AgentQuery
@@ -16,7 +16,6 @@ from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import disable_feature, server
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import blocking_seconds, is_read, may_repeat
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import (
     CallLost,
     InvalidRequest,
@@ -30,6 +29,7 @@ from txconsul.errors import (
     Unavailable,
 )
 from txconsul.language.duration import SECOND
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.acl.objects import ACLPolicy
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest

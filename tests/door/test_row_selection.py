@@ -5,13 +5,13 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from tests.endpoints.acl.permitted import EndpointTestCase, permitted
+from tests.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.door import long_reads
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.instance_selection import select
 from txconsul.door.rtt_sort import distance_of
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import PermissionDenied
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, RegisterRequest
 from txconsul.records.catalog.prepared_queries import ServiceQuery

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, NoLeader
 from txconsul.language.go.time import pack_time

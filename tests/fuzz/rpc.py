@@ -13,7 +13,7 @@ from tests.fuzz.target import Target, choice_and_rest, in_pieces
 from tests.rpc import fuzzing
 from txconsul.codec import json
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.endpoints.methods import METHODS as ENDPOINTS
+from txconsul.methods.all_methods import METHODS as ENDPOINTS
 from txconsul.raft.messages import AppendEntriesReply, InstallSnapshotReply, VoteReply
 from txconsul.rpc import call, frames
 from txconsul.rpc.raft.decoding import RaftHeader, RaftRequest, Requests, Responses

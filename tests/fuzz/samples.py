@@ -7,12 +7,12 @@ from functools import cache
 from random import Random
 from typing import Any
 
-from tests.endpoints.following import Server
-from tests.endpoints.read_samples import requests
+from tests.methods.following import Server
+from tests.methods.read_samples import requests
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.base import Record
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.field_declarations import Kind, Shape, fields_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import DiskFull
 from txconsul.leader.cluster_initialization import FEATURES, FirstWrites, config_entries, features

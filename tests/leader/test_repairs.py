@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import Served
 from tests.leader.old_data import OLD_KEY_IDS, add_default_protocol, add_intentions, intention_id
+from tests.methods.serving import Served
 from tests.state.driving import Driven, rows
 from txconsul.codec.gohash import go_hash
 from txconsul.codec.gomsgpack import pack

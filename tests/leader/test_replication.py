@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import Served
 from tests.leader.restricting import restrict
+from tests.methods.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import NoPathToDatacenter
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries

@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, slow
 from tests.counting import LineCounter
-from tests.endpoints.serving import Served
 from tests.leader.restricting import restrict
+from tests.methods.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.connect.discovery_chain import Chain

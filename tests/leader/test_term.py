@@ -8,17 +8,17 @@ from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from tests.endpoints.serving import Served
 from tests.leader.roles import RoleLeader
+from tests.methods.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import RestoreUnderWay
-from txconsul.endpoints.catalog.registration import register
-from txconsul.endpoints.mesh.config_entries import apply
 from txconsul.errors import DiskFull, LeadershipLost, NoLeader, NoSpaceAtOthers, NotYetWritten
 from txconsul.leader.cluster_initialization import FEATURES, RETRY_SECONDS, FirstWrites, features, origin
 from txconsul.leader.kv.session_ttl import INTERRUPTED_SECONDS, SessionTTL
 from txconsul.leader.secure.writer import SecureWriter
+from txconsul.methods.catalog.registration import register
+from txconsul.methods.mesh.config_entries import apply
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.command import Command

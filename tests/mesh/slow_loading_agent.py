@@ -10,7 +10,7 @@ from twisted.internet.task import deferLater
 from txconsul.agent.mesh import xds_stream
 from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.cli.main import run
-from txconsul.endpoints.mesh import discovery_chain
+from txconsul.methods.mesh import discovery_chain
 
 #: Seconds between the first results of two discovery chains.
 CHAIN_SECONDS = 0.3

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.door.door_context import AgentStatus
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable, TxconsulError
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from tests.rpc.grpc_client import Client, framed
 from txconsul.codec.peering import coder
 from txconsul.grpc.server import StatusCode

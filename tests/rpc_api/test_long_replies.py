@@ -12,7 +12,7 @@ from tests import slow
 from tests.rpc_api.long_values import CROWDED, ENTRIES, INSTANCES, SERVICES, VALUES
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.ui import node_rows
+from txconsul.methods.ui import node_rows
 from txconsul.records.ui import InstanceDump, NodeInfo
 from txconsul.rpc_api import config_entry_bodies, replies
 from txconsul.rpc_api.bodies import EmptyReply, LongReplyForm, RawReply, ValueReply

@@ -14,8 +14,8 @@ from tests.vectors import data, load
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.door.method_registry import Rule
 from txconsul.door.read_responses import ReadResponse, View
-from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.errors import UnknownMethod, UnknownService, is_unknown_method
+from txconsul.methods.all_methods import METHODS as ENDPOINTS
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService

@@ -7,7 +7,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.acl.permitted import permitted
+from tests.methods.acl.permitted import permitted
 from tests.rpc.grpc_client import Client, framed
 from tests.rpc_api.subscribed_store import SubscribedStore
 from txconsul.door.authorizer import ALLOW_ALL

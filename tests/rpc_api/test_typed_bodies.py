@@ -21,8 +21,8 @@ from txconsul.codec.config_entry import packer_for, read_entry, write_entry
 from txconsul.codec.gomsgpack import BadMessage, decode, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.acl.objects import stubs_of
-from txconsul.endpoints.methods import METHODS as ENDPOINTS
+from txconsul.methods.acl.objects import stubs_of
+from txconsul.methods.all_methods import METHODS as ENDPOINTS
 from txconsul.records.acl.objects import ACLPolicy
 from txconsul.records.acl.requests import ACLPolicyListStub
 from txconsul.records.catalog.nodes import CheckServiceNode, Node

@@ -30,7 +30,7 @@ EXCEPTIONS = {
     "only methods that run in the agent itself use it": """
         agent.introspection agent.checks agent.local agent.logs agent.tokens.agent_tokens agent.secure.default_tokens
         agent.mesh.leaf_certificates agent.mesh.subscription_values agent.external_checks.restricted_check
-        agent.joining.auto_join_settings gossip.addresses endpoints.agent.services endpoints.mesh.subscriptions
+        agent.joining.auto_join_settings gossip.addresses methods.agent.services methods.mesh.subscriptions
     """,
     "the call is malformed, so it comes from no route": """
         rpc_api.endpoint rpc_api.grpc_methods rpc.snapshot.server:_Operation._start
@@ -40,16 +40,16 @@ EXCEPTIONS = {
     """,
     "the method converts it to InvalidRequest": "raft.core:RaftCore.transfer_leadership",
     "it becomes an error in the body of the transaction's response": """
-        endpoints.txn:_prepare endpoints.txn:_for_write endpoints.txn:_validate_key_operation
-        endpoints.txn:_is_write_verb
+        methods.txn:_prepare methods.txn:_for_write methods.txn:_validate_key_operation
+        methods.txn:_is_write_verb
     """,
     "only the leader's duties and the start of a server cause it": """
         raft.configuration:with_demotion raft.core:RaftCore.bootstrap
     """,
     "its text has that of another PermissionDenied": """
         door.forwarding:Forwarding._name_local_token door.token_resolver:StateTokenResolver._resolve
-        endpoints.acl.write_permissions:require_for_mesh_gateway endpoints.mesh.envoy_customizations:require_for_changes
-        endpoints.catalog.query_execution:_stored_permissions
+        methods.acl.write_permissions:require_for_mesh_gateway methods.mesh.envoy_customizations:require_for_changes
+        methods.catalog.query_execution:_stored_permissions
     """,
     "it is the conversion itself": "rpc_api.remote_errors",
 }

@@ -25,9 +25,9 @@ from txconsul.dns.server import DNSServer
 from txconsul.door.dispatcher import Door
 from txconsul.door.instance_selection import Selections
 from txconsul.door.token_resolver import StateTokenResolver
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import NoPathToDatacenter
 from txconsul.http.request import Request
+from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.metrics import Metrics
 from txconsul.sized_cache import Budget
 from txconsul.state.snapshot_restore import load

@@ -16,7 +16,7 @@ from txconsul.caching import entry as cache_entry
 from txconsul.dns.catalog_lookups import Lookups
 from txconsul.door import long_reads
 from txconsul.door.token_watches import TokenWatches
-from txconsul.endpoints.catalog import query_execution
+from txconsul.methods.catalog import query_execution
 from txconsul.state.db.watches import table
 
 #: Few reads that use every cache before the door.

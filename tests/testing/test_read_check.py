@@ -12,13 +12,13 @@ from msgspec import structs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow, tries
-from tests.endpoints.command_samples import IDS, INGRESS
-from tests.endpoints.following import Server
-from tests.endpoints.read_samples import requests
-from tests.endpoints.serving import evaluated
+from tests.methods.command_samples import IDS, INGRESS
+from tests.methods.following import Server
+from tests.methods.read_samples import requests
+from tests.methods.serving import evaluated
 from txconsul.door.method_registry import Read
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService

@@ -12,7 +12,7 @@ from txconsul.acl.rules import read_rules
 from txconsul.codec.gomsgpack import pack, to_wire
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.methods import METHODS
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command

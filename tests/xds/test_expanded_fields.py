@@ -22,7 +22,7 @@ from tests.xds.example_entries import BASE, EXAMPLES, SERVICES, WEB, Entry
 from tests.xds.record_fields import Field, fields_of, object_at, places
 from txconsul.agent.mesh.xds_stream import PENDING_SECONDS
 from txconsul.connect.envoy_variables import is_harmless, is_harmless_json
-from txconsul.endpoints.mesh import envoy_customizations
+from txconsul.methods.mesh import envoy_customizations
 from txconsul.records.catalog.services import ConnectProxyConfig
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.xds import proxy_config

@@ -23,9 +23,9 @@ from txconsul.agent.tokens.stored_tokens import StoredTokens
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus, DoorContext, RequestForwarder
-from txconsul.endpoints.methods import METHODS
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
+from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.query import Context

@@ -29,10 +29,10 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.children import CannotStartProgram
 from txconsul.codec import json
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.kv import keys
 from txconsul.errors import PermissionDenied, TxconsulError, drop_frames
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.methods.kv import keys
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest

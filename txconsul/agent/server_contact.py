@@ -18,10 +18,10 @@ from twisted.logger import Logger
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import cancel
 from txconsul.backoff import spread_seconds
-from txconsul.endpoints.operator import status
 from txconsul.following import ServersBack
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller
+from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context

@@ -20,9 +20,9 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.actions import API, RouteCall
 from txconsul.codec import json
-from txconsul.endpoints.acl.large_requests import authorize_large
 from txconsul.errors import TooLarge
 from txconsul.http.request import Request
+from txconsul.methods.acl.large_requests import authorize_large
 from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.query import Context
 from txconsul.records.txn import TXN_OPS

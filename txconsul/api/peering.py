@@ -24,12 +24,12 @@ from txconsul.api.route_definition import (
     render_nothing,
 )
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints import peering as methods
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import format_time
+from txconsul.methods import peering as methods
 from txconsul.records.peering import (
     STATES,
     Peering,

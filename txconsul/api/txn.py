@@ -18,13 +18,13 @@ from txconsul.api.route_definition import Route, check_cache_control, datacenter
 from txconsul.api.txn_input import OpInput, read_operation
 from txconsul.codec import json
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints import txn
-from txconsul.endpoints.kv.keys import STORING_VERBS
-from txconsul.endpoints.txn import writes
 from txconsul.errors import BadRequest, TooLarge
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
+from txconsul.methods import txn
+from txconsul.methods.kv.keys import STORING_VERBS
+from txconsul.methods.txn import writes
 from txconsul.records.txn import DATA_BYTES, TXN_OPS, TXN_OPS_MAX, TxnOp, TxnReadRequest, TxnRequest, TxnResponse
 
 #: The most operations on nodes, services and checks. Each takes four times as long as one on a key.

@@ -20,12 +20,12 @@ from txconsul.api.route_definition import R, Route, datacenter, of_datacenter, o
 from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints import ui
-from txconsul.endpoints.ui import behind_gateway
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
+from txconsul.methods import ui
+from txconsul.methods.ui import behind_gateway
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.query import Context

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from txconsul.api.settings import HTTPSettings
 from txconsul.codec.json_pieces import map_rows
-from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_instance
+from txconsul.methods.catalog.translate_addresses import reachable_address, reachable_instance
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.services import NodeService, ServicePort
 

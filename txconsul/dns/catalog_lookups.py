@@ -17,11 +17,11 @@ from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse, View
-from txconsul.endpoints.catalog import dns_lookups, query_execution, reads
-from txconsul.endpoints.mesh import gateways
 from txconsul.errors import TxconsulError, UnknownMethod, drop_frames, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
+from txconsul.methods.catalog import dns_lookups, query_execution, reads
+from txconsul.methods.mesh import gateways
 from txconsul.records.base import Record
 from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.records.catalog.nodes import CheckServiceNode, Node

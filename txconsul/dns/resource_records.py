@@ -32,8 +32,8 @@ from txconsul.dns.message import (
 )
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
-from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_instance
 from txconsul.language.host_port import PORT_MAX
+from txconsul.methods.catalog.translate_addresses import reachable_address, reachable_instance
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService, Weights
 from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING

@@ -51,10 +51,10 @@ from txconsul.dns.recursor import Recursor
 from txconsul.dns.settings import DNSSettings
 from txconsul.dns.weights import Weigher, WeightedHosts
 from txconsul.door.read_responses import ReadResponse, View
-from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.load import Load
+from txconsul.methods.catalog.reads import health_service_nodes
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode

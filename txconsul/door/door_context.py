@@ -144,7 +144,7 @@ class DoorContext:
         self.slices = TimeSlicer(self.clock)
         self.timeouts = FairQueue(self.clock)
         self.load = Load(self.clock, self.metrics)
-        self.log = ThrottledLog(self.clock, "txconsul.endpoints")
+        self.log = ThrottledLog(self.clock, "txconsul.methods")
         self.closing = False
         self.searching_until = 0.0
         self.blocking = 0

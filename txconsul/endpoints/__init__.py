@@ -1,1 +1,1 @@
-"""The methods that requests call, by feature (layer 4)."""
+"""The former name of L{txconsul.methods}. It only keeps a released import working."""

@@ -17,11 +17,11 @@ from twisted.python.failure import Failure
 from txconsul.connect.spiffe import trust_domain
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.acl import tokens
-from txconsul.endpoints.mesh import ca
-from txconsul.endpoints.operator import cluster
 from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError, Unavailable
 from txconsul.language.go.time import unpack_time
+from txconsul.methods.acl import tokens
+from txconsul.methods.mesh import ca
+from txconsul.methods.operator import cluster
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.acl.requests import BY_ACCESSOR, ACLTokenGetRequest
 from txconsul.records.catalog.requests import DCSpecificRequest

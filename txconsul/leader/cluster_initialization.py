@@ -16,11 +16,11 @@ from twisted.python.failure import Failure
 
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.server_context import INTERRUPTIONS, ServerContext, Term
-from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
-from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
-from txconsul.endpoints.operator.feature_gates import gate_state, gate_write, log_lack_of_effect, stored_gates
 from txconsul.errors import DiskFull, error_text
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.methods.mesh.config_entries import apply as apply_config_entry
+from txconsul.methods.operator.cluster import set_autopilot_settings, write_metadata
+from txconsul.methods.operator.feature_gates import gate_state, gate_write, log_lack_of_effect, stored_gates
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry

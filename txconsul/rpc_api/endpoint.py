@@ -8,9 +8,9 @@ from typing import Any
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.endpoints.acl.large_requests import authorize_large
 from txconsul.errors import BadRequest, UnknownMethod, UnknownService
 from txconsul.interfaces import ICaller
+from txconsul.methods.acl.large_requests import authorize_large
 from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.base import Record
 from txconsul.records.query import Context, Relayed

@@ -20,14 +20,14 @@ from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.door_context import NextHop
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import blocking_seconds, is_read
-from txconsul.endpoints import peering
-from txconsul.endpoints.acl import queries, tokens
-from txconsul.endpoints.mesh.config_entries import exported_services
-from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.operator import snapshot, status
-from txconsul.endpoints.operator.cluster import transfer_leader
 from txconsul.errors import error_text, is_unknown_method
 from txconsul.language.duration import SECOND
+from txconsul.methods import peering
+from txconsul.methods.acl import queries, tokens
+from txconsul.methods.all_methods import METHODS
+from txconsul.methods.mesh.config_entries import exported_services
+from txconsul.methods.operator import snapshot, status
+from txconsul.methods.operator.cluster import transfer_leader
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET

@@ -20,14 +20,14 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peering import coder
 from txconsul.codec.protobuf import Coder, parse_message, reader
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints import peering as methods
-from txconsul.endpoints.mesh.config_entries import exported_services
-from txconsul.endpoints.operator.cluster import transfer_leader
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, ServerUnreachable
 from txconsul.grpc.channel import Channel, StreamingCall
 from txconsul.grpc.framing import CallFailed
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.grpc.server import StatusCode
+from txconsul.methods import peering as methods
+from txconsul.methods.mesh.config_entries import exported_services
+from txconsul.methods.operator.cluster import transfer_leader
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record
 from txconsul.records.config_entry.exported_services import ResolvedExportedService

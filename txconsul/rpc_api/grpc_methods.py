@@ -18,13 +18,13 @@ from txconsul.codec.peering import coder
 from txconsul.codec.protobuf import Coder, declare_messages, writer
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints import peering as peering_methods
-from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest
 from txconsul.grpc.server import Serve, ServerCall
 from txconsul.grpc.unary import UnaryResponse
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import BadDuration, format_duration, parse_duration
+from txconsul.methods import peering as peering_methods
+from txconsul.methods.mesh import config_entries
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.config_entry.exported_services import ResolvedExportedService

@@ -16,12 +16,13 @@ from typing import Never
 from txconsul.door import method_registry
 from txconsul.door.method_registry import Reply, RowReply, Rows
 from txconsul.door.rate_limits import kinds_of
-from txconsul.endpoints import peering, txn, ui
-from txconsul.endpoints.acl import queries
-from txconsul.endpoints.catalog import coordinates
-from txconsul.endpoints.catalog import reads as catalog
-from txconsul.endpoints.kv import keys, sessions
-from txconsul.endpoints.mesh import (
+from txconsul.methods import peering, txn, ui
+from txconsul.methods.acl import queries
+from txconsul.methods.all_methods import METHODS as ENDPOINTS
+from txconsul.methods.catalog import coordinates
+from txconsul.methods.catalog import reads as catalog
+from txconsul.methods.kv import keys, sessions
+from txconsul.methods.mesh import (
     ca,
     central_config,
     config_entries,
@@ -30,8 +31,7 @@ from txconsul.endpoints.mesh import (
     gateways,
     intentions,
 )
-from txconsul.endpoints.methods import METHODS as ENDPOINTS
-from txconsul.endpoints.operator import cluster, status
+from txconsul.methods.operator import cluster, status
 from txconsul.records.acl.requests import ACLAuthorizationResponse
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import DatacenterMap

@@ -8,10 +8,10 @@ Source: docs/internals/wire/rpc.md, section 5.
 from __future__ import annotations
 
 from txconsul import errors
-from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
-from txconsul.endpoints.mesh.ca import SigningTooOften, StateReadOnly
-from txconsul.endpoints.mesh.intentions import IntentionNotFound
-from txconsul.endpoints.secure.errors import (
+from txconsul.methods.catalog.prepared_queries import QueryNotFound
+from txconsul.methods.mesh.ca import SigningTooOften, StateReadOnly
+from txconsul.methods.mesh.intentions import IntentionNotFound
+from txconsul.methods.secure.errors import (
     AgentNotFound,
     BadInvitationRequest,
     CannotForgetDatacenter,

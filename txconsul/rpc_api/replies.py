@@ -16,7 +16,7 @@ from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, LazyConverter, decoder, encoder, from_wire
 from txconsul.codec.msgpack_pieces import StepReader
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.ui import ServiceRows, merge_services, node_rows, topologies
+from txconsul.methods.ui import ServiceRows, merge_services, node_rows, topologies
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, NodeServices
 from txconsul.records.catalog.services import NodeService

@@ -21,7 +21,7 @@ from txconsul.codec.json_pieces import PIECE_BYTES
 from txconsul.door.cached_reads import VIEW_BYTES, request_bytes, without_options
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse, View
-from txconsul.endpoints.methods import METHODS
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.field_declarations import Kind
 from txconsul.records.memory_size import decoded_size

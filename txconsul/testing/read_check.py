@@ -18,8 +18,8 @@ from typing import Any
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Read
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError
+from txconsul.methods.all_methods import METHODS
 from txconsul.state.recording import Recording
 from txconsul.state.store import Store
 

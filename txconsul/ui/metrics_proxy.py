@@ -16,10 +16,10 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.route_definition import Route, call_door, render_result
-from txconsul.endpoints import ui
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods import ui
 from txconsul.records.catalog.requests import DCSpecificRequest
 
 #: Sends a GET to a URL. The result is the status, the content type and the body.

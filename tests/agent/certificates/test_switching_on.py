@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
-from txconsul.endpoints import peering
 from txconsul.errors import CallLost
+from txconsul.methods import peering
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Conditions
 from txconsul.net.memory.stream import MemoryStream

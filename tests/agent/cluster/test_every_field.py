@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck, PersistedService
 from txconsul.codec.json import from_json
 from txconsul.configuration.definitions.conversion import to_configuration
-from txconsul.endpoints.agent.service_content_hash import content_hash
+from txconsul.methods.agent.service_content_hash import content_hash
 from txconsul.records.agent import AgentServiceResponse
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition

@@ -8,7 +8,7 @@ from tests import slow
 from tests.agent.cluster.forming import FormingTestCase
 from txconsul.agent.server import leader_duties
 from txconsul.agent.server.raft_data import group_id
-from txconsul.endpoints.operator import status
+from txconsul.methods.operator import status
 from txconsul.records.raft.status import RaftStats
 
 

@@ -9,7 +9,7 @@ from twisted.logger import formatEvent, globalLogPublisher
 from tests import slow
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from txconsul.door.dispatcher import Door
-from txconsul.endpoints.acl import object_writes
+from txconsul.methods.acl import object_writes
 from txconsul.testing import Response
 
 EXPORTS = "config/exported-services/default"

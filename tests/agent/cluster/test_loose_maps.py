@@ -16,7 +16,7 @@ from tests.providers.jwt_keys import PUBLIC
 from tests.providers.vault.mock_vault import MockVault
 from txconsul.connect.ca_settings import AuthoritySettings, VaultConfig, read_vault_config, settings_for
 from txconsul.connect.proxy_listeners import listeners_of
-from txconsul.endpoints.mesh.central_config import merge_proxy
+from txconsul.methods.mesh.central_config import merge_proxy
 from txconsul.providers import jwt_method, kubernetes
 from txconsul.providers.auth_methods import VerifiedMethod
 from txconsul.providers.oidc.settings import OIDCSettings

@@ -27,9 +27,9 @@ from txconsul.dns.pending_queries import (
 from txconsul.door.method_registry import METHODS
 from txconsul.door.overload import bounds
 from txconsul.door.overload.importance import ANTI_ENTROPY
-from txconsul.endpoints.catalog.large_removals import ROWS_MAX
 from txconsul.errors import RetryLater
 from txconsul.http.request import Request
+from txconsul.methods.catalog.large_removals import ROWS_MAX
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.query import ITSELF, Context

@@ -6,9 +6,9 @@ from tests import slow
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ROOT, ask
 from txconsul.door.method_registry import Rule
-from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.replicated_writes import REPLICATED_WRITES, WAIT_SECONDS
 from txconsul.leader.acl import replication
+from txconsul.methods.all_methods import METHODS
+from txconsul.methods.replicated_writes import REPLICATED_WRITES, WAIT_SECONDS
 from txconsul.net.memory import Conditions
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 

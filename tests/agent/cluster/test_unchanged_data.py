@@ -9,7 +9,7 @@ from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, slow
-from tests.endpoints.command_samples import START, Commands
+from tests.methods.command_samples import START, Commands
 from tests.simulation.random_writes import QUERIES, random_write, registration
 from tests.state.driving import Driven
 from txconsul.leader.repairs import repairs

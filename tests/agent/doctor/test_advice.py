@@ -24,7 +24,7 @@ from tests.connect.making import supplied_root
 from tests.net.tls.issued import SERVER, STRANGER
 from txconsul.agent.secure.operator_parts import UnadmittedMembers
 from txconsul.agent.secure.renewal import CredentialsRenewal
-from txconsul.endpoints.operator import doctor
+from txconsul.methods.operator import doctor
 from txconsul.state.secure import secure_state
 
 OTHER_KEY = "A" * 43 + "="

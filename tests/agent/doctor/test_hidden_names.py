@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.acl.permitted import EndpointTestCase, permitted, without_each
 from tests.leader.secure.founded import member
+from tests.methods.acl.permitted import EndpointTestCase, permitted, without_each
 from txconsul.agent.doctor import problem_groups
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.own_problems import OwnProblems

@@ -9,9 +9,9 @@ from tests.agent.cluster.probed import ProbeTestCase
 from tests.agent.doctor.faults import FaultTestCase, SecuredFaultTestCase
 from txconsul.agent.doctor.measuring import link_probe
 from txconsul.agent.doctor.measuring.link_probe import FIRST_PINGS, LinkProbe
-from txconsul.endpoints.operator.doctor import diagnose
 from txconsul.errors import RemoteError
 from txconsul.language.duration import SECOND
+from txconsul.methods.operator.doctor import diagnose
 from txconsul.net.memory import Conditions
 from txconsul.net.memory.stream import MemoryStream
 from txconsul.records.operator.doctor import RPC_PURPOSE, AgentReport, ClosedPort, Examination, KnownServer

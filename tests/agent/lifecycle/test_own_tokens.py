@@ -10,7 +10,7 @@ from tests.agent.stored.restarting import WEB, RestartingTestCase
 from txconsul.agent.stored.items import secret_hash
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.tokens.token_use_sender import GATHER_SECONDS
-from txconsul.endpoints.acl.token_use import report_token_use
+from txconsul.methods.acl.token_use import report_token_use
 from txconsul.testing.cache_disk import CacheDisk
 from txconsul.xds.envoy_protobuf import LISTENER
 

@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 
 from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.configuring import ConfigurationTestCase
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.agent.lifecycle import reloading
 from txconsul.agent.listeners import reloaded_parts
 from txconsul.agent.listeners.dns import reloadable_dns

@@ -13,8 +13,8 @@ from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.codec.json import encode
 from txconsul.configuration.definitions.conversion import from_configuration, to_configuration
-from txconsul.endpoints.agent.services import to_agent_service
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
+from txconsul.methods.agent.services import to_agent_service
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import (
     CheckType,

@@ -12,7 +12,7 @@ from tests.agent.cluster.envoys import SECRET
 from txconsul.agent.mesh.gateway_queries import POLL_SECONDS
 from txconsul.agent.mesh.queries import SharedWatch
 from txconsul.agent.mesh.xds_stream import PENDING_SECONDS
-from txconsul.endpoints import ui
+from txconsul.methods import ui
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
 

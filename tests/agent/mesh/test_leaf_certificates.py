@@ -20,9 +20,9 @@ from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
 from txconsul.connect.leaf_signing_requests import read_leaf_subject
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh.ca import SigningTooOften
 from txconsul.errors import InvalidRequest, NoKnownServers, PermissionDenied, Unavailable
 from txconsul.language.go.time import pack_time
+from txconsul.methods.mesh.ca import SigningTooOften
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
 from txconsul.storage.disk_thread import Inline

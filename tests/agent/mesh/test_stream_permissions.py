@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.acl.permitted import permitted
+from tests.methods.acl.permitted import permitted
 from txconsul.agent.mesh import registered_proxies, xds_server, xds_stream
 from txconsul.agent.mesh.blocking_watch import RETRY, BlockingWatch
 from txconsul.agent.mesh.kinds import mesh_gateway_peering, terminating_gateway

@@ -16,9 +16,9 @@ from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.caching.entry import FAILURES_FREE, FetchLimits
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest, NoLeader, PermissionDenied, TooManyRequests
 from txconsul.language.duration import SECOND
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.nodes import DeregisterRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.kv.keys import KeyRequest

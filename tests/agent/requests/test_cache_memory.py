@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.catalog.reads import VIEW_SECONDS
+from txconsul.methods.catalog.reads import VIEW_SECONDS
 from txconsul.testing import MemoryCluster
 
 

@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from txconsul.agent.requests.sorted_queries import read_for_client
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import NoKnownServers, PermissionDenied
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.query import Context
 
 

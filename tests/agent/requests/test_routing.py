@@ -10,7 +10,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import host_info
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.agent.requests.routing import Routing
 from txconsul.configuration import agent_flags, load
 from txconsul.door.door_context import NextHop

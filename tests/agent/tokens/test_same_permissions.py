@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests import slow
 from tests.agent.streaming.watching import ACL, ROOT, StreamsTestCase
 from txconsul.door.leader_context import LeaderContext
-from txconsul.endpoints.acl import queries
+from txconsul.methods.acl import queries
 
 ID = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee"
 

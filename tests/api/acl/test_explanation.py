@@ -12,8 +12,8 @@ from tests.door.guarded import an_id
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS, NAMED
 from txconsul.acl.rule_explanation import PERMISSIONS_MAX, RuleSource, explain
 from txconsul.api.acl.queries import AUTHORIZATIONS_MAX
-from txconsul.endpoints.acl import object_writes
-from txconsul.endpoints.acl.explanation import CHARACTERS_MAX, LINKS_MAX
+from txconsul.methods.acl import object_writes
+from txconsul.methods.acl.explanation import CHARACTERS_MAX, LINKS_MAX
 from txconsul.testing import MemoryCluster
 
 PATH = "/v1/txconsul/acl/explain"

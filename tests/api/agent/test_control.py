@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking, settings
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.api.agent import prometheus
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES

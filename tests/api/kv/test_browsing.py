@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from txconsul.endpoints.kv import history
+from txconsul.methods.kv import history
 from txconsul.testing import MemoryCluster
 
 ROUTE = "/v1/txconsul/kv"

@@ -16,10 +16,10 @@ from tests.door.guarded import Guarded
 from tests.http.connected import Transport, get
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
-from txconsul.endpoints.kv.events import QUIET_SECONDS, EventsDisabled
 from txconsul.errors import IndexNotReached, NoKnownServers, NoLeader, NotYetUpgraded, PermissionDenied, RetryElsewhere
 from txconsul.http.request import Request
 from txconsul.http.server import UNREAD_SECONDS_MAX, HTTPFactory
+from txconsul.methods.kv.events import QUIET_SECONDS, EventsDisabled
 from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking
-from tests.endpoints.serving import BEGINNING, SECOND
+from tests.methods.serving import BEGINNING, SECOND
 from txconsul.testing import MemoryCluster
 
 ROUTE = "/v1/txconsul/kv"

@@ -22,8 +22,8 @@ from tests.interop.consul.beside_consul import consul
 from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, Process, ProcessTestCase, environment
 from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import Read
-from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.errors import InvalidRequest, NoLeader, NotFound, PermissionDenied, ServerUnreachable
+from txconsul.methods.all_methods import METHODS as ENDPOINTS
 from txconsul.net.direct import DirectNetwork
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLRole, ACLServiceIdentity, ACLToken

@@ -7,18 +7,18 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import SECOND, Served
 from tests.http.controlled import ROOT, Controlled
+from tests.methods.serving import SECOND, Served
 from tests.state.acl_commands import uuid
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.token_resolver import StateTokenResolver
-from txconsul.endpoints.acl.changes import list_changes
 from txconsul.errors import DiskFull
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import RETRY_SECONDS
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.replication import ReplicationSource
+from txconsul.methods.acl.changes import list_changes
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.acl.objects import ACLLink, ACLNodeIdentity, ACLServiceIdentity, ACLTemplatedPolicy
 from txconsul.records.query import Context

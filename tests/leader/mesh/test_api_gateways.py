@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import DiskFull
 from txconsul.language.go.time import pack_time

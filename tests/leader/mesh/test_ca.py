@@ -11,12 +11,12 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import CLUSTER, NOW, request
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
-from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
 from txconsul.errors import DiskFull, InvalidRequest, NotYetWritten
 from txconsul.leader.mesh.ca import CHECK_SECONDS, RETRY_SECONDS, CertificateAuthority
+from txconsul.methods.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
 from txconsul.net.memory import Wire
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.catalog.requests import DCSpecificRequest

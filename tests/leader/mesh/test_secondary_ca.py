@@ -13,10 +13,10 @@ from tests.leader.mesh.two_authorities import TwoAuthoritiesTestCase
 from txconsul.connect import root_records
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.signing import sign
-from txconsul.endpoints.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.errors import InvalidRequest
 from txconsul.leader.mesh import secondary_ca
 from txconsul.leader.mesh.ca import CHECK_SECONDS, CLOCK_CHECK_SECONDS, RETRY_SECONDS
+from txconsul.methods.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.records.mesh.certificate_requests import CASignRequest
 
 

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import CLUSTER, NOW, TRUST, request
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
 from txconsul.connect.spiffe import ServiceID
 from txconsul.errors import NoPathToDatacenter

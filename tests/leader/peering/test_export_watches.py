@@ -7,8 +7,8 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.command_samples import PEER, SERVICES
-from tests.endpoints.following import Server
+from tests.methods.command_samples import PEER, SERVICES
+from tests.methods.following import Server
 from txconsul.errors import InvalidRequest
 from txconsul.leader.peering import exports
 from txconsul.state.recording import Recording

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.serving import Served
+from tests.methods.serving import Served
 from txconsul.connect.agents_authority import fingerprint, new_founding, new_private_key, public_key_of
 from txconsul.errors import Unavailable
 from txconsul.leader.secure.tokens import write_agent_tokens

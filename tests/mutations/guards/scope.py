@@ -16,7 +16,7 @@ DECIDING = (
     "agent/protection",
     "acl",
     "door",
-    "endpoints/acl",
+    "methods/acl",
     "agent/local/permissions.py",
     # The caches of tokens.
     "agent/tokens",
@@ -32,7 +32,7 @@ DECIDING = (
     "connect/leaf_signing_requests.py",
     "connect/signing.py",
     "connect/spiffe.py",
-    "endpoints/mesh/ca.py",
+    "methods/mesh/ca.py",
     # The verification of TLS peers.
     "net/tls/certificates.py",
     "net/tls/chains.py",
@@ -45,7 +45,7 @@ DECIDING = (
     "agent/certificates/mutual_tls.py",
 )
 #: Code with other jobs, of which only the checks of permissions are mutated.
-CHECKING_PERMISSIONS = ("endpoints", "agent", "rpc_api", "api")
+CHECKING_PERMISSIONS = ("methods", "agent", "rpc_api", "api")
 
 
 def files(root: Path, paths: Iterable[Path]) -> list[str]:

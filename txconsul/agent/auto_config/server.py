@@ -32,15 +32,15 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.spiffe import AgentID
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.acl.token_preparation import fresh_token_id
-from txconsul.endpoints.acl.tokens import propose
-from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, NoLeader, TxconsulError, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import pack_time
 from txconsul.language.host_port import join_address
+from txconsul.methods.acl.token_preparation import fresh_token_id
+from txconsul.methods.acl.tokens import propose
+from txconsul.methods.mesh import ca
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.objects import ACLNodeIdentity, ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.catalog.requests import DCSpecificRequest

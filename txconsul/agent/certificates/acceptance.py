@@ -12,8 +12,8 @@ from enum import Enum, auto
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh import ca
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable, TxconsulError, is_tls_error
+from txconsul.methods.mesh import ca
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.records.query import QueryOptions

@@ -17,8 +17,8 @@ from twisted.logger import Logger
 from txconsul.agent.certificates.automatic import RESPONSE_SECONDS
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.tokens.agent_tokens import AgentTokens
-from txconsul.endpoints.mesh.ca import sign_agent_certificate
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.methods.mesh.ca import sign_agent_certificate
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import TLSUnusable, certificates
 from txconsul.records.mesh.certificate_requests import CASignRequest, SignedResponse

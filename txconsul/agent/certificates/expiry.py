@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import LogLevel
 
 from txconsul.agent.timers import PeriodicService
-from txconsul.endpoints.operator.doctor import expires_soon
+from txconsul.methods.operator.doctor import expires_soon
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge
 

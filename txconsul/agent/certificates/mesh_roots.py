@@ -15,11 +15,11 @@ from txconsul.agent.pools.tags import AUTO_ENCRYPT_TAG
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.mesh import ca
 from txconsul.following import follow
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import certificates
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -19,11 +19,11 @@ from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.catalog.reads import node_checks, node_services
 from txconsul.errors import TxconsulError, Unavailable, drop_frames
 from txconsul.following import ServersBack, follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.methods.catalog.reads import node_checks, node_services
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult, HealthCheck

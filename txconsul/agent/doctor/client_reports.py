@@ -24,11 +24,11 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.operator.cluster import report_problems
-from txconsul.endpoints.operator.doctor.clients import is_known_problem
 from txconsul.errors import InvalidRequest
 from txconsul.gossip.pool import GossipPool
 from txconsul.language.duration import SECOND
+from txconsul.methods.operator.cluster import report_problems
+from txconsul.methods.operator.doctor.clients import is_known_problem
 from txconsul.records.operator.client_problems import (
     ACLS_OFF,
     FAILING_JOB,

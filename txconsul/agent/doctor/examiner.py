@@ -34,16 +34,16 @@ from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
-from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_server
-from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX
-from txconsul.endpoints.operator.doctor.diagnosis import (
+from txconsul.errors import InvalidRequest, NoPathToDatacenter, TxconsulError, Unavailable, is_unknown_method
+from txconsul.methods.operator.cluster import diagnose_datacenter, dismiss_server
+from txconsul.methods.operator.doctor.agents import CLOCK_MAX
+from txconsul.methods.operator.doctor.diagnosis import (
     UNCHECKED_TOKEN,
     diagnose,
     diagnose_removed,
     diagnose_unreachable,
     diagnose_without_token,
 )
-from txconsul.errors import InvalidRequest, NoPathToDatacenter, TxconsulError, Unavailable, is_unknown_method
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest

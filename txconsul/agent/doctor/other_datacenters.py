@@ -12,11 +12,11 @@ from txconsul.agent.doctor.waiting import error_message, within
 from txconsul.agent.pools.pools import Pools
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server, call_method
-from txconsul.endpoints.acl.queries import replication_status
-from txconsul.endpoints.operator import status
-from txconsul.endpoints.operator.cluster import replication_state
-from txconsul.endpoints.operator.doctor.datacenters import replication_of_acls
 from txconsul.errors import TxconsulError
+from txconsul.methods.acl.queries import replication_status
+from txconsul.methods.operator import status
+from txconsul.methods.operator.cluster import replication_state
+from txconsul.methods.operator.doctor.datacenters import replication_of_acls
 from txconsul.metrics.jobs import public_text
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -13,8 +13,8 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import PeriodicService, cancel, in_background
 from txconsul.connect.certificate_parsing import root_record
-from txconsul.endpoints.operator.doctor.primaries import NO_COMMON_PRIMARY, compare_primaries
 from txconsul.errors import TxconsulError
+from txconsul.methods.operator.doctor.primaries import NO_COMMON_PRIMARY, compare_primaries
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest

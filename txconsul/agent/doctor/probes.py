@@ -17,12 +17,6 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.method_registry import as_server, call_method
-from txconsul.endpoints.catalog.reads import node_services
-from txconsul.endpoints.kv import keys
-from txconsul.endpoints.operator import status
-from txconsul.endpoints.operator.doctor.agents import SLOW_SYNC
-from txconsul.endpoints.operator.doctor.primaries import NO_COMMON_PRIMARY, compare_primaries
-from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.errors import (
     CallLost,
     LeadershipLost,
@@ -35,6 +29,12 @@ from txconsul.errors import (
 )
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
+from txconsul.methods.catalog.reads import node_services
+from txconsul.methods.kv import keys
+from txconsul.methods.operator import status
+from txconsul.methods.operator.doctor.agents import SLOW_SYNC
+from txconsul.methods.operator.doctor.primaries import NO_COMMON_PRIMARY, compare_primaries
+from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.metrics.jobs import public_text
 from txconsul.metrics.metrics import Gauge
 from txconsul.net.shared_results import SharedResults

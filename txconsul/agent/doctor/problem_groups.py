@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.endpoints.operator.doctor.clients import worst_figure
+from txconsul.methods.operator.doctor.clients import worst_figure
 from txconsul.records.operator.client_problems import (
     GROUP_NAMES_MAX,
     OF_SERVICES,

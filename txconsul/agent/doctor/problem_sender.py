@@ -22,8 +22,6 @@ from txconsul.agent.doctor.waiting import raise_own_class, within
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
-from txconsul.endpoints.operator.cluster import report_problems
-from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX
 from txconsul.errors import (
     CallLost,
     CallTimedOut,
@@ -35,6 +33,8 @@ from txconsul.errors import (
     is_tls_error,
 )
 from txconsul.language.duration import SECOND
+from txconsul.methods.operator.cluster import report_problems
+from txconsul.methods.operator.doctor.agents import CLOCK_MAX
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import (
     ACLS_OFF,

@@ -21,19 +21,19 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import in_steps
 from txconsul.door.method_registry import as_server
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.acl.token_preparation import has_expired
-from txconsul.endpoints.operator.cluster import check_promotion
-from txconsul.endpoints.operator.promotion_rules import (
+from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
+from txconsul.language.duration import SECOND
+from txconsul.leader.acl.replication import has_remaining_tokens
+from txconsul.leader.takeover import possible_voters
+from txconsul.methods.acl.token_preparation import has_expired
+from txconsul.methods.operator.cluster import check_promotion
+from txconsul.methods.operator.promotion_rules import (
     PrimaryACLs,
     PromotionFacts,
     SecondaryACLs,
     assess_promotion,
     assess_without_token,
 )
-from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
-from txconsul.language.duration import SECOND
-from txconsul.leader.acl.replication import has_remaining_tokens
-from txconsul.leader.takeover import possible_voters
 from txconsul.records.acl.builtin_policies import MANAGEMENT
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.acl.requests import (

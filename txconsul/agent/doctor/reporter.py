@@ -30,17 +30,17 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
-from txconsul.endpoints.catalog.check_changes import changed_checks
-from txconsul.endpoints.catalog.external_checks import checks_not_run
-from txconsul.endpoints.operator.doctor.agents import SLOW_SYNC
-from txconsul.endpoints.operator.doctor.datacenters import replication_of_jobs
-from txconsul.endpoints.operator.doctor.links import PINGS_MIN
-from txconsul.endpoints.operator.feature_gates import unimplemented_gates
 from txconsul.errors import NO_SPACE
 from txconsul.gossip.protocol import host_of
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.language.host_port import join_address
+from txconsul.methods.catalog.check_changes import changed_checks
+from txconsul.methods.catalog.external_checks import checks_not_run
+from txconsul.methods.operator.doctor.agents import SLOW_SYNC
+from txconsul.methods.operator.doctor.datacenters import replication_of_jobs
+from txconsul.methods.operator.doctor.links import PINGS_MIN
+from txconsul.methods.operator.feature_gates import unimplemented_gates
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun

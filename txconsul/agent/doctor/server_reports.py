@@ -14,8 +14,8 @@ from twisted.python.failure import Failure
 from txconsul.agent.doctor.certificates import mesh_certificates
 from txconsul.agent.doctor.waiting import after, error_message, within
 from txconsul.agent.requests.routing import Routing
-from txconsul.endpoints.operator import status
 from txconsul.errors import RemoteError, ServerUnreachable, TxconsulError, drop_frames
+from txconsul.methods.operator import status
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.doctor import AgentReport, CertificateLife, SilentServer
 from txconsul.records.query import QueryOptions

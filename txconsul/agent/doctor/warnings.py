@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.logger import Logger
 
-from txconsul.endpoints.operator.doctor.warnings import WARNINGS
+from txconsul.methods.operator.doctor.warnings import WARNINGS
 
 _log = Logger("txconsul.agent")
 

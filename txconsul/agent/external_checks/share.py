@@ -31,11 +31,11 @@ from txconsul.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints import txn
-from txconsul.endpoints.catalog.external_checks import share_checks
 from txconsul.errors import TxconsulError, Unavailable, is_unknown_method
 from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.interfaces import INetwork
+from txconsul.methods import txn
+from txconsul.methods.catalog.external_checks import share_checks
 from txconsul.metrics.jobs import Job
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import identity

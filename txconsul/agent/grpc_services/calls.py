@@ -17,10 +17,10 @@ from txconsul.codec.protobuf import parse_message
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.door.token_resolver import ACLNotFound, RootDenied
-from txconsul.endpoints.mesh.ca import ConnectDisabled, NotInitialized, SigningTooOften
 from txconsul.errors import ACLDisabled, BadRequest, TxconsulError
 from txconsul.grpc.server import GRPCError, Serve, ServerCall, StatusCode
 from txconsul.grpc.unary import UnaryResponse
+from txconsul.methods.mesh.ca import ConnectDisabled, NotInitialized, SigningTooOften
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.query import Context, FromAddress
 

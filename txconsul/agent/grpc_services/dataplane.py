@@ -18,10 +18,10 @@ from txconsul.agent.grpc_services.calls import Request, require_token, resolve_t
 from txconsul.codec.json import to_json
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.door.rate_limits import DATAPLANE_BOOTSTRAP, RateLimiter
-from txconsul.endpoints.mesh.central_config import merge_service
 from txconsul.errors import BadRequest, NotCaughtUp
 from txconsul.grpc.server import GRPCError, Serve, StatusCode
 from txconsul.language.go.quote import quote
+from txconsul.methods.mesh.central_config import merge_service
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import AccessLogsConfig, NodeService
 from txconsul.records.query import Context

@@ -48,9 +48,9 @@ from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.backoff import Backoff, spread_seconds
 from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
 from txconsul.errors import CallLost, Conflict, PermissionDenied, RequestRefused, TooLarge, TooManyRequests, error_text
 from txconsul.interfaces import ICaller
+from txconsul.methods.mesh.envoy_customizations import of_service, without_customizations
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog

@@ -21,16 +21,16 @@ from txconsul.backoff import Backoff
 from txconsul.connect.service_config import resolve
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh.central_config import (
+from txconsul.errors import PermissionDenied, drop_frames
+from txconsul.following import follow
+from txconsul.interfaces import ICaller
+from txconsul.language.duration import SECOND
+from txconsul.methods.mesh.central_config import (
     is_merged,
     merge_proxy,
     resolve_service_config,
     service_config_request,
 )
-from txconsul.errors import PermissionDenied, drop_frames
-from txconsul.following import follow
-from txconsul.interfaces import ICaller
-from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.mesh.service_config import ServiceConfigRequest, ServiceConfigResponse

@@ -22,10 +22,10 @@ from txconsul.agent.local.sidecar_ports import SidecarPorts
 from txconsul.agent.local.stored_tokens import default_tokens
 from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar
 from txconsul.configuration.definitions.sidecar import LISTENING_CHECK, ids_of, with_sidecars
-from txconsul.endpoints.mesh.service_validation import dns_name_warning, port_problem
 from txconsul.errors import NotFound
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
+from txconsul.methods.mesh.service_validation import dns_name_warning, port_problem
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import (
     CheckType,

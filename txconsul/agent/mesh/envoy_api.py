@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.mesh.queries import Queries
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh.envoy_customizations import is_json_setting, of_service
+from txconsul.methods.mesh.envoy_customizations import is_json_setting, of_service
 from txconsul.records.catalog.services import NodeService
 from txconsul.storage.disk_thread import Worker
 from txconsul.xds.envoy_json import LOADING, NOT_INSTALLED, EnvoyAPI, Place, describe

@@ -16,9 +16,9 @@ from txconsul.agent.mesh.queries import Queries, SharedWatch
 from txconsul.agent.requests.stored_entries import as_response
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints import ui
-from txconsul.endpoints.catalog import reads
-from txconsul.endpoints.mesh import federation
+from txconsul.methods import ui
+from txconsul.methods.catalog import reads
+from txconsul.methods.mesh import federation
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.consul_rpc_bodies import ServiceDumpBody

@@ -38,13 +38,13 @@ from txconsul.door.blocking_query import FIRST_VALUE_SECONDS
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.driver import Driver
-from txconsul.endpoints.mesh import ca
 from txconsul.errors import Cancelled, PermissionDenied, RequestRefused, TxconsulError, Unavailable, error_text
 from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
+from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -14,9 +14,9 @@ from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries, Request
 from txconsul.connect.certificate_parsing import UNREADABLE
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints import peering
-from txconsul.endpoints.catalog import reads
 from txconsul.errors import TxconsulError
+from txconsul.methods import peering
+from txconsul.methods.catalog import reads
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.peering import (

@@ -17,9 +17,9 @@ from txconsul.caching.entry import RETENTION_SECONDS
 from txconsul.connect.sni import internal_server_name
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
-from txconsul.endpoints.catalog.query_execution import execute
 from txconsul.language.duration import SECOND
+from txconsul.methods.catalog.prepared_queries import QueryNotFound
+from txconsul.methods.catalog.query_execution import execute
 from txconsul.records.catalog.nodes import CheckServiceNode, instance_key
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
 from txconsul.records.catalog.services import Upstream

@@ -26,9 +26,9 @@ from txconsul.agent.mesh.kinds import api_gateway, ingress_gateway, mesh_gateway
 from txconsul.agent.mesh.proxy_registration import RegisteredProxy
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry
-from txconsul.endpoints.mesh import ca
-from txconsul.endpoints.mesh.central_config import merge_proxy, resolve_service_config, service_config_request
 from txconsul.errors import InvalidRequest
+from txconsul.methods.mesh import ca
+from txconsul.methods.mesh.central_config import merge_proxy, resolve_service_config, service_config_request
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry

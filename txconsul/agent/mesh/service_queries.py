@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries, SharedWatch
 from txconsul.connect.leaf_signing_requests import is_reserved_name
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.catalog import reads
-from txconsul.endpoints.mesh import config_entries, gateways
-from txconsul.endpoints.mesh.intentions import match as match_intentions
+from txconsul.methods.catalog import reads
+from txconsul.methods.mesh import config_entries, gateways
+from txconsul.methods.mesh.intentions import match as match_intentions
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.config_entry.base import ConfigEntry

@@ -20,11 +20,11 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import in_steps
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.catalog import reads
-from txconsul.endpoints.mesh import ca, config_entries, discovery_chain, intentions
 from txconsul.errors import PermissionDenied
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.methods.catalog import reads
+from txconsul.methods.mesh import ca, config_entries, discovery_chain, intentions
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.config_entry.requests import ConfigEntryQuery

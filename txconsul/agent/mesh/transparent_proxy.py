@@ -10,7 +10,7 @@ from txconsul.agent.mesh.peer_queries import imported_instances
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, service_instances
 from txconsul.agent.mesh.upstreams import resolve_upstream
-from txconsul.endpoints.mesh import gateways, implicit_upstreams
+from txconsul.methods.mesh import gateways, implicit_upstreams
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import MeshGatewayConfig, Upstream
 from txconsul.records.config_entry.base import HTTP_LIKE

@@ -10,8 +10,8 @@ from txconsul.agent.mesh.peer_queries import imported_instances, peer_trust
 from txconsul.agent.mesh.prepared_queries import query_upstream
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import known_instances, service_instances
-from txconsul.endpoints.mesh import discovery_chain
 from txconsul.errors import NoPathToDatacenter
+from txconsul.methods.mesh import discovery_chain
 from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
 from txconsul.records.config_entry.locality import FAILOVER
 from txconsul.records.config_entry.resolver import ServiceResolverSubset

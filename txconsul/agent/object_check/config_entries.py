@@ -9,7 +9,7 @@ from txconsul.agent.object_check import applied_settings
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails
 from txconsul.codec.config_entry import kind_of
 from txconsul.connect.envoy_validation import validate_entry
-from txconsul.endpoints.mesh.envoy_customizations import Customizations, of_entry
+from txconsul.methods.mesh.envoy_customizations import Customizations, of_entry
 from txconsul.records.catalog.services import SERVERS_SERVICE, EnvoyExtension
 from txconsul.records.command import Command
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry

@@ -28,9 +28,9 @@ from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.method_registry import METHODS, Read
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh import discovery_chain
-from txconsul.endpoints.mesh.central_config import merge_service
-from txconsul.endpoints.mesh.envoy_customizations import Customizations, of_service, without_customizations
+from txconsul.methods.mesh import discovery_chain
+from txconsul.methods.mesh.central_config import merge_service
+from txconsul.methods.mesh.envoy_customizations import Customizations, of_service, without_customizations
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest

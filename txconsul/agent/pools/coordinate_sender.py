@@ -18,8 +18,8 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.catalog import coordinates
 from txconsul.interfaces import ICaller
+from txconsul.methods.catalog import coordinates
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
 from txconsul.records.query import Context

@@ -47,7 +47,6 @@ from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.read_responses import CacheStatus, ReadResponse, View
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.driver import Driver, TimeSlicer
-from txconsul.endpoints.mesh import ca, intentions
 from txconsul.errors import (
     StoredDataDropped,
     TxconsulError,
@@ -55,6 +54,7 @@ from txconsul.errors import (
 )
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.methods.mesh import ca, intentions
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.memory_size import memory_size

@@ -19,8 +19,8 @@ from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.caching.entry import FetchLimits
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.driver import Alarm
-from txconsul.endpoints.methods import METHODS
 from txconsul.interfaces import IMetricSink
+from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge
 from txconsul.sized_cache import SERVER_BYTES_PER_INSTANCE, Budget

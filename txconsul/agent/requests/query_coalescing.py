@@ -31,9 +31,9 @@ from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.door.retries import blocking_seconds
 from txconsul.driver import Driver, TimeSlicer
-from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TxconsulError, drop_frames
 from txconsul.language.duration import SECOND
+from txconsul.methods.all_methods import METHODS
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.deadlines import CallDeadlines
 from txconsul.sized_cache import Budget

@@ -19,12 +19,12 @@ from txconsul.agent.requests.long_replies import LongReplies
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import Read
 from txconsul.driver import Driver, TimeSlicer
-from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.operator import status
 from txconsul.errors import CallLost
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, parse_duration
+from txconsul.methods.all_methods import METHODS
+from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.stats import NEVER, Stats

@@ -6,7 +6,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.door_context import DoorContext
-from txconsul.endpoints.operator import status
+from txconsul.methods.operator import status
 from txconsul.records.raft.status import LoadRequest
 from txconsul.rpc.router import CallDestination, RoutableServer
 from txconsul.serf.server_members import LOAD_REPORTS

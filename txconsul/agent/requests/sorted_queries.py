@@ -15,8 +15,8 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.requests.cache_options import DEFAULT_MAX_AGE_SECONDS, cache_options
 from txconsul.caching.entry import CachedType
-from txconsul.endpoints.catalog.query_execution import Execution
 from txconsul.errors import NotFound, PermissionDenied, TxconsulError
+from txconsul.methods.catalog.query_execution import Execution
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
 from txconsul.records.query import Context
 

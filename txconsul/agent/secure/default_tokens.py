@@ -23,8 +23,8 @@ from txconsul.backoff import Backoff
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import RootDenied
-from txconsul.endpoints.acl import queries, tokens
 from txconsul.errors import BadRequest, ConfigurationError, TxconsulError, Unavailable, is_acl_not_found
+from txconsul.methods.acl import queries, tokens
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import (
     BY_SECRET,

@@ -17,8 +17,8 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.timers import cancel, in_background
 from txconsul.backoff import Backoff
-from txconsul.endpoints.secure.agents import report_presence
 from txconsul.errors import TxconsulError
+from txconsul.methods.secure.agents import report_presence
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.operator import PresenceRequest
 

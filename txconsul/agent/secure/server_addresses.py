@@ -7,8 +7,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.server_context import RaftAccess
-from txconsul.endpoints.operator import status
 from txconsul.leader.secure.admission import Identify, address_problem
+from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -22,9 +22,9 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
 from txconsul.backoff import Backoff
 from txconsul.consensus import Consensus
-from txconsul.endpoints.operator import status
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
+from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest

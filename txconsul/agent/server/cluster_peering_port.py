@@ -24,7 +24,6 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.peering import exchange_secret
 from txconsul.errors import BadRequest, Unavailable, error_text
 from txconsul.grpc.client import SingleCall
 from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
@@ -36,6 +35,7 @@ from txconsul.language.host_port import split_address
 from txconsul.leader.peering.connections import STREAM, Peers
 from txconsul.leader.peering.tokens import EXCHANGE
 from txconsul.leader.state_watcher import StateWatcher
+from txconsul.methods.peering import exchange_secret
 from txconsul.metrics.jobs import Job
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial, factory_for
 from txconsul.net.lookups import names_of_members

@@ -23,8 +23,8 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus
-from txconsul.endpoints.operator import status
 from txconsul.errors import LeaderNotTracked
+from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.raft.status import ReadIndex, ReadIndexRequest

@@ -20,10 +20,10 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
 from txconsul.backoff import Backoff
 from txconsul.consensus import Consensus
-from txconsul.endpoints.operator import status
-from txconsul.endpoints.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.pool import GossipPool
+from txconsul.methods.operator import status
+from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest

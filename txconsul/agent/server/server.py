@@ -45,10 +45,6 @@ from txconsul.door.method_registry import disable_feature
 from txconsul.door.server_context import ServerContext, Term
 from txconsul.door.token_resolver import NewTokens, StateTokenResolver, is_in_replica, is_own_token
 from txconsul.driver import TimeSlicer
-from txconsul.endpoints.mesh.ca import ConnectDisabled
-from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.peering import PeeringDisabled
-from txconsul.endpoints.replicated_writes import REPLICATED_WRITES, wait_for_replication
 from txconsul.errors import Unavailable, error_text
 from txconsul.interfaces import IRaftTransport
 from txconsul.language.duration import SECOND
@@ -61,6 +57,10 @@ from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.peering.connections import Dial
 from txconsul.leader.takeover import PrimaryAgreement, Servers, stored_role
+from txconsul.methods.all_methods import METHODS
+from txconsul.methods.mesh.ca import ConnectDisabled
+from txconsul.methods.peering import PeeringDisabled
+from txconsul.methods.replicated_writes import REPLICATED_WRITES, wait_for_replication
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.providers.ca_providers import CAPlugins

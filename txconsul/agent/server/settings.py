@@ -11,9 +11,9 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.mesh_validation import parse_bootstrap_entry
 from txconsul.configuration.sections.kv_replication import replications_of
 from txconsul.consensus import Consensus, SnapshotPolicy
-from txconsul.endpoints.kv.sessions import SESSION_TTL_MIN
 from txconsul.language.duration import SECOND
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS
+from txconsul.methods.kv.sessions import SESSION_TTL_MIN
 from txconsul.raft.timing import Timing
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import RegisterRequest

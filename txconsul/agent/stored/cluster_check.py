@@ -15,9 +15,9 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.driver import Alarm
-from txconsul.endpoints.mesh import ca
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
+from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context, QueryOptions

@@ -30,9 +30,9 @@ from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import FairQueue, TimeSlicer
-from txconsul.endpoints import ui
-from txconsul.endpoints.catalog import query_execution, reads
-from txconsul.endpoints.mesh import federation, gateways, intentions
+from txconsul.methods import ui
+from txconsul.methods.catalog import query_execution, reads
+from txconsul.methods.mesh import federation, gateways, intentions
 from txconsul.records.catalog.nodes import instance_key
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteResponse
 from txconsul.records.mesh.intentions import IntentionQueryRequest

@@ -27,8 +27,8 @@ from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.driver import Alarm, FairQueue, TimeSlicer
-from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.gossip.pool import GossipPool
+from txconsul.methods.catalog.reads import health_service_nodes
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record

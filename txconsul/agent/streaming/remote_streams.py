@@ -22,8 +22,8 @@ from txconsul.agent.streaming.subscription import Response, without_instances
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.forwarding import SUBSCRIPTION_SOURCE
-from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.language.duration import SECOND
+from txconsul.methods.catalog.reads import health_service_nodes
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import ServiceSpecificRequest

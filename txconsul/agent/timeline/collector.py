@@ -18,8 +18,8 @@ from txconsul.agent.timeline.merging import merge
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server, call_method
-from txconsul.endpoints.operator.timeline import datacenter_timeline, server_timeline
 from txconsul.errors import NoPathToDatacenter, NotFound, PermissionDenied, Unavailable, drop_frames, is_unknown_method
+from txconsul.methods.operator.timeline import datacenter_timeline, server_timeline
 from txconsul.records.operator.timeline import ServerTimeline, Timeline, TimelineRequest
 from txconsul.records.query import Context
 from txconsul.serf.messages import MemberStatus

@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
-from txconsul.endpoints.acl import filters
-from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
+from txconsul.methods.acl import filters
+from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.records.health import PASSING, SERF_HEALTH
 from txconsul.records.operator.doctor import CRITICAL, WARNING
 from txconsul.records.operator.timeline import (

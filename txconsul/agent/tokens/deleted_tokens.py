@@ -14,8 +14,8 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens.stored_tokens import StoredTokens
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.acl import tokens
 from txconsul.errors import TxconsulError, is_acl_not_found
+from txconsul.methods.acl import tokens
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
 from txconsul.records.query import Context, QueryOptions

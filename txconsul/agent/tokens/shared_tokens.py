@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.acl.queries import cached_token
+from txconsul.methods.acl.queries import cached_token
 from txconsul.records.acl.requests import ACLCachedTokenRequest, ACLTokenResponse
 from txconsul.rpc.router import RoutableServer
 from txconsul.rpc_api.forwarder import Forwarder

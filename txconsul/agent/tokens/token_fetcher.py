@@ -13,8 +13,8 @@ from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound, RootDenied
-from txconsul.endpoints.acl import queries, tokens
 from txconsul.errors import PermissionDenied, TxconsulError, is_acl_not_found
+from txconsul.methods.acl import queries, tokens
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import (

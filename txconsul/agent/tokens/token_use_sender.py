@@ -14,8 +14,8 @@ from txconsul.acl.token_uses import GENERATION_MAX
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens.server_routes import ServerRoutes
-from txconsul.endpoints.acl.token_use import report_token_use
 from txconsul.errors import TxconsulError
+from txconsul.methods.acl.token_use import report_token_use
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.token_use import ACCESSORS_MAX, UNREPORTED_USE_TAG, TokenUseRequest
 from txconsul.serf.server_members import TOKEN_USE

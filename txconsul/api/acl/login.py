@@ -19,10 +19,10 @@ from txconsul.api.route_definition import (
     render_result,
     render_value,
 )
-from txconsul.endpoints.acl import login, oidc
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.acl import login, oidc
 from txconsul.records.acl.oidc import (
     ACLOIDCAuthURLParams,
     ACLOIDCAuthURLRequest,

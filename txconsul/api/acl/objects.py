@@ -17,11 +17,11 @@ from txconsul.api.actions import API, Action, Build, Prepare, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, options_of, reads, required_name
 from txconsul.door.method_registry import METHODS, Method
-from txconsul.endpoints.acl import login, object_writes
-from txconsul.endpoints.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, ROLE, ACLObject
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.language.duration import MILLISECOND, SECOND
+from txconsul.methods.acl import login, object_writes
+from txconsul.methods.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, ROLE, ACLObject
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.base import Record
 from txconsul.records.weak_decode import read_config

@@ -27,10 +27,10 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.door.method_registry import Method
-from txconsul.endpoints.acl import explanation, queries, token_use
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.acl import explanation, queries, token_use
 from txconsul.records.acl.builtin_policies import Template, schema
 from txconsul.records.acl.explanation import ExplainRequest
 from txconsul.records.acl.objects import ACLTemplatedPolicyVariables

@@ -11,8 +11,8 @@ from txconsul.api.actions import API, RouteCall
 from txconsul.api.route_definition import datacenter
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.endpoints.acl import tokens
 from txconsul.errors import PermissionDenied, TxconsulError, drop_frames, is_acl_not_found
+from txconsul.methods.acl import tokens
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.acl.requests import (
     BY_ACCESSOR,

@@ -36,11 +36,11 @@ from txconsul.api.route_definition import (
 from txconsul.codec import json
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.acl import tokens
-from txconsul.endpoints.acl.tokens import BOOTSTRAP_REFUSED
 from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError, is_acl_not_found
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.acl import tokens
+from txconsul.methods.acl.tokens import BOOTSTRAP_REFUSED
 from txconsul.records.acl import requests as acl_requests
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.base import Record

@@ -16,10 +16,10 @@ from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import HIDDEN, json_value
 from txconsul.api.route_definition import Route, calls, datacenter, reads, required_name
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.agent import events
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.agent import events
 from txconsul.records.event import EventListRequest, FireRequest, UserEvent
 from txconsul.records.query import QueryOptions
 

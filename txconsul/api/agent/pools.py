@@ -10,10 +10,10 @@ from txconsul.api.actions import API, IGNORED, PARTITION, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import JSON, bytes_response
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, reads, render_nothing
-from txconsul.endpoints.agent import control
-from txconsul.endpoints.operator.members import pool_members
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.agent import control
+from txconsul.methods.operator.members import pool_members
 from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest
 

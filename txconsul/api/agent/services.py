@@ -29,12 +29,12 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec.json import BadJSON, parse
 from txconsul.door.method_registry import AgentResponse, Method
-from txconsul.endpoints.agent import control, services
-from txconsul.endpoints.agent.services import LocalServiceHealth
 from txconsul.errors import BadRequest, Conflict, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_bool
+from txconsul.methods.agent import control, services
+from txconsul.methods.agent.services import LocalServiceHealth
 from txconsul.records import agent as records
 from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING, WARNING, HealthCheck

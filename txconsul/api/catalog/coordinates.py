@@ -27,10 +27,10 @@ from txconsul.api.route_definition import (
     render_nothing,
 )
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.catalog import coordinates as methods
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.catalog import coordinates as methods
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateUpdateRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 

@@ -11,11 +11,11 @@ from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, call_door, datacenter, options_of, prepared_record, render_value
 from txconsul.door.method_registry import Method
-from txconsul.endpoints.catalog.check_changes import check_changes
-from txconsul.endpoints.catalog.external_checks import not_run
-from txconsul.endpoints.catalog.failing import failing
 from txconsul.errors import BadRequest, NotFound, TxconsulError, is_unknown_method
 from txconsul.http.request import Request
+from txconsul.methods.catalog.check_changes import check_changes
+from txconsul.methods.catalog.external_checks import not_run
+from txconsul.methods.catalog.failing import failing
 from txconsul.records.catalog.failing import ROWS_DEFAULT, ROWS_MAX, FailingRequest
 
 

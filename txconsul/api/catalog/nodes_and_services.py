@@ -39,10 +39,6 @@ from txconsul.codec.json import PlainMap
 from txconsul.codec.json_pieces import Members, map_rows
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.catalog import reads as catalog
-from txconsul.endpoints.catalog import registration as catalog_writes
-from txconsul.endpoints.mesh import gateways
-from txconsul.endpoints.mesh.service_validation import port_problem, service_problem
 from txconsul.errors import (
     BadRequest,
     DatacenterUnreachable,
@@ -55,6 +51,10 @@ from txconsul.errors import (
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_bool
+from txconsul.methods.catalog import reads as catalog
+from txconsul.methods.catalog import registration as catalog_writes
+from txconsul.methods.mesh import gateways
+from txconsul.methods.mesh.service_validation import port_problem, service_problem
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, Node, RegisterRequest, ServiceNode
 from txconsul.records.catalog.requests import (

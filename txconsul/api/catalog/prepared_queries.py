@@ -45,13 +45,13 @@ from txconsul.api.wan_addresses import uses_wan_addresses, with_wan_address
 from txconsul.codec import json
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.catalog import prepared_queries, query_execution
 from txconsul.errors import InvalidRequest, MethodNotAllowed, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import atoi, parse_bool
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.methods.catalog import prepared_queries, query_execution
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,

@@ -34,10 +34,10 @@ from txconsul.api.responses import json_value, meta_head
 from txconsul.api.route_definition import R, Route, check_cache_control, datacenter, options_of, render_result
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.kv import browsing, history
 from txconsul.errors import NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.kv import browsing, history
 from txconsul.records.kv.browsing import KeyFolderRequest, KeyHistory, KeyHistoryRequest, KeyListing, KeySearchRequest
 
 

@@ -18,13 +18,13 @@ from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.kv.extensions import WRITE, call_extension
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.route_definition import Route, call_door, datacenter, render_result
-from txconsul.endpoints.kv import events
-from txconsul.endpoints.kv.events import EventsDisabled
 from txconsul.errors import BadRequest, NotYetUpgraded, TooManyRequests, TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import parse_decimal_uint
+from txconsul.methods.kv import events
+from txconsul.methods.kv.events import EventsDisabled
 from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context, QueryOptions

@@ -29,14 +29,14 @@ from txconsul.api.route_definition import (
 from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.kv import keys as kv
-from txconsul.endpoints.kv import pages, replication_status
-from txconsul.endpoints.kv.keys import EXPIRY_CONDITION
-from txconsul.endpoints.kv.pages import PAGE_KEYS_MAX
 from txconsul.errors import BadRequest, NotFound, NotYetUpgraded, TxconsulError, is_unknown_method
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import BadDuration, parse_duration
+from txconsul.methods.kv import keys as kv
+from txconsul.methods.kv import pages, replication_status
+from txconsul.methods.kv.keys import EXPIRY_CONDITION
+from txconsul.methods.kv.pages import PAGE_KEYS_MAX
 from txconsul.records.kv.keys import (
     DirEntry,
     ExpiringWriteRequest,

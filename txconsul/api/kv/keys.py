@@ -21,11 +21,11 @@ from txconsul.api.route_definition import Route, calls, check_cache_control, dat
 from txconsul.codec import json
 from txconsul.codec.json_pieces import map_rows
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.kv import keys as kv
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_decimal_uint
+from txconsul.methods.kv import keys as kv
 from txconsul.records.kv.keys import DirEntry, KeyListRequest, KeyRequest, KVSRequest
 
 Keyed = TypeVar("Keyed", KeyRequest, "KeyWrite")

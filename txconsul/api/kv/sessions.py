@@ -26,11 +26,11 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.kv import sessions
 from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND, BadDuration, check_nanoseconds, parse_duration
+from txconsul.methods.kv import sessions
 from txconsul.records.health import SERF_HEALTH
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
 

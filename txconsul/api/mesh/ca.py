@@ -30,12 +30,12 @@ from txconsul.api.route_definition import (
     render_value,
 )
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh import ca
-from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_bool
+from txconsul.methods.mesh import ca
+from txconsul.methods.mesh.ca import StateReadOnly
 from txconsul.records.base import OMIT_JSON, Record, Uint
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest

@@ -28,12 +28,12 @@ from txconsul.api.route_definition import (
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import parse_decimal_uint
+from txconsul.methods.mesh import config_entries
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS, record_of
 from txconsul.records.config_entry.requests import (

@@ -15,13 +15,13 @@ from txconsul.api.responses import json_value
 from txconsul.api.route_definition import Route, datacenter
 from txconsul.codec.config_entry import entry_from
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import BadRequest, TxconsulError, is_unknown_method
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.hcl.key_line_numbers import line_prefix
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse
+from txconsul.methods.mesh import config_entries
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.weak_decode import BadValue

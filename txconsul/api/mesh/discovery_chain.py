@@ -17,10 +17,10 @@ from txconsul.api.responses import consistency_head, error_response, meta_head, 
 from txconsul.api.route_definition import Route, datacenter, options_of, reads, required_name, respond
 from txconsul.codec import json
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh import discovery_chain
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.mesh import discovery_chain
 from txconsul.records.base import DURATION_INPUT, Duration, Record
 from txconsul.records.catalog.services import MeshGatewayConfig
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest

@@ -12,8 +12,8 @@ from txconsul.api.responses import empty_response, gzip_meta_head, json_value, m
 from txconsul.api.route_definition import Route, datacenter, of_datacenter, options_of, reads, required_name
 from txconsul.codec.json import to_json
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh import federation
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.mesh import federation
 from txconsul.records.mesh.federation import FederationState, FederationStateOf
 
 

@@ -32,11 +32,11 @@ from txconsul.api.route_definition import (
 from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.mesh import intentions
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
+from txconsul.methods.mesh import intentions
 from txconsul.records.mesh import intentions as records
 from txconsul.records.raft.log import NO_TIME
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from txconsul.api.actions import API, RouteCall
 from txconsul.api.route_definition import Route, calls, read_body
-from txconsul.endpoints.mesh import subscriptions
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.mesh import subscriptions
 from txconsul.records.mesh.subscriptions import PATH, MeshSubscribeRequest
 
 #: Without the last header, nginx holds updates back until its buffer is full.

@@ -25,7 +25,6 @@ from txconsul.api.route_definition import (
     respond,
 )
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.operator import cluster, status
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -33,6 +32,7 @@ from txconsul.http.streaming import whole_body
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.methods.operator import cluster, status
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest
 from txconsul.records.member import STATUS_WORDS

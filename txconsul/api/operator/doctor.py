@@ -5,11 +5,11 @@ from __future__ import annotations
 from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, calls, datacenter, reads, render_value
-from txconsul.endpoints.operator import cluster
-from txconsul.endpoints.operator.doctor.datacenters import list_datacenters
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.operator import cluster
+from txconsul.methods.operator.doctor.datacenters import list_datacenters
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, Diagnosis, DiagnosisRequest, RequestCountsRequest
 from txconsul.records.operator.promotion import PromotionCheckRequest
 from txconsul.records.operator.state_comparison import CompareStatesRequest

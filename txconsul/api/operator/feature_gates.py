@@ -11,11 +11,11 @@ from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, options_of, read_body, reads
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.operator.feature_gates import get_gates, set_gate
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_decimal_uint
+from txconsul.methods.operator.feature_gates import get_gates, set_gate
 from txconsul.records.operator.feature_gates import (
     FeatureGate,
     FeatureGateQueryRequest,

@@ -13,12 +13,12 @@ from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import Route, calls, datacenter, read_body, render_nothing
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.operator import keyring
-from txconsul.endpoints.secure import gossip_keys
 from txconsul.errors import BadRequest, InvalidRequest, several
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import atoi, parse_bool
+from txconsul.methods.operator import keyring
+from txconsul.methods.secure import gossip_keys
 from txconsul.records.operator.keyring import KeyBody, KeyringRequest, KeyringResponse, KeyringResponses
 from txconsul.records.secure.gossip import KeyRotationRequest
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.route_definition import Route, calls, datacenter
-from txconsul.endpoints.operator.replication_sources import confirm_source
 from txconsul.http.request import Request
+from txconsul.methods.operator.replication_sources import confirm_source
 from txconsul.records.operator.replication_sources import ConfirmSourceRequest
 
 

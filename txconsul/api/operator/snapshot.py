@@ -15,9 +15,9 @@ from txconsul.api.actions import API, IGNORED, Action, RouteCall, V
 from txconsul.api.responses import meta_head
 from txconsul.api.route_definition import Route, call_door, datacenter, render_result, respond
 from txconsul.door.read_responses import ReadResponse
-from txconsul.endpoints.operator import snapshot
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.operator import snapshot
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 
 if TYPE_CHECKING:

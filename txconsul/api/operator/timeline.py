@@ -5,8 +5,8 @@ from __future__ import annotations
 from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.catalog.failing import limit_of
 from txconsul.api.route_definition import Route, calls, datacenter
-from txconsul.endpoints.operator.timeline import datacenter_timeline
 from txconsul.http.request import Request
+from txconsul.methods.operator.timeline import datacenter_timeline
 from txconsul.records.operator.timeline import TimelineRequest
 
 

@@ -16,9 +16,9 @@ from __future__ import annotations
 
 from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, of_datacenter, reads
-from txconsul.endpoints.secure import agents
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
+from txconsul.methods.secure import agents
 from txconsul.records.secure.operator import RemoveAgentRequest, RotateAuthorityRequest
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path
-from txconsul.endpoints.secure.datacenters import forget
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.secure.datacenters import forget
 from txconsul.records.secure.datacenters import ForgetDatacenterRequest
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, of_datacenter, read_body, reads
-from txconsul.endpoints.secure import invitations
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.methods.secure import invitations
 from txconsul.records.secure.invitation import InvitationBody, InvitationDeleteRequest, InvitationRequest
 
 

@@ -16,8 +16,8 @@ from twisted.python.failure import Failure
 
 from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm
-from txconsul.endpoints.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.errors import InvalidRequest, error_text
+from txconsul.methods.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import (

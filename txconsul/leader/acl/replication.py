@@ -24,10 +24,6 @@ from twisted.internet.defer import Deferred
 from txconsul.door.long_reads import in_steps, sort_rows
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.acl import objects
-from txconsul.endpoints.acl import tokens as token_methods
-from txconsul.endpoints.acl.changes import list_changes
-from txconsul.endpoints.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.errors import TxconsulError, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
@@ -40,6 +36,10 @@ from txconsul.leader.replication import (
     Report,
     call_datacenter,
 )
+from txconsul.methods.acl import objects
+from txconsul.methods.acl import tokens as token_methods
+from txconsul.methods.acl.changes import list_changes
+from txconsul.methods.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES, MANAGEMENT

@@ -23,7 +23,6 @@ from twisted.python.failure import Failure
 from txconsul.consensus import Consensus
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import INTERRUPTIONS, CurrentTerm
-from txconsul.endpoints.catalog import registration
 from txconsul.errors import error_text
 from txconsul.leader.autopilot import ServerPool
 from txconsul.leader.catalog import member_registration
@@ -32,6 +31,7 @@ from txconsul.leader.catalog.member_registration import Write
 from txconsul.leader.catalog.unseen_agents import UnseenAgents
 from txconsul.leader.guards import Admission
 from txconsul.leader.raft_membership import RaftMembership
+from txconsul.methods.catalog import registration
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import ChangeKind, ServerChange, TooManyRemovals, addition, moves

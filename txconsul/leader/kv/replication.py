@@ -17,9 +17,6 @@ from twisted.internet.task import deferLater
 from txconsul.backoff import Backoff
 from txconsul.door import long_reads
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.kv import replication_status
-from txconsul.endpoints.kv.keys import get as get_entry
-from txconsul.endpoints.kv.keys import list_ as list_entries
 from txconsul.errors import InvalidRequest, TxconsulError, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
@@ -34,6 +31,9 @@ from txconsul.leader.replication import (
     call_datacenter,
     read_each,
 )
+from txconsul.methods.kv import replication_status
+from txconsul.methods.kv.keys import get as get_entry
+from txconsul.methods.kv.keys import list_ as list_entries
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -20,9 +20,9 @@ from txconsul.backoff import Backoff
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import INTERRUPTIONS, CurrentTerm
 from txconsul.driver import Alarm
-from txconsul.endpoints.kv import sessions
 from txconsul.errors import LeadershipLost, NoSpaceAtOthers
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
+from txconsul.methods.kv import sessions
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest

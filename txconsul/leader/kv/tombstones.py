@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.kv import keys
+from txconsul.methods.kv import keys
 from txconsul.metrics.jobs import Job
 from txconsul.records.kv.keys import TombstoneRequest
 from txconsul.records.query import ITSELF

@@ -29,7 +29,6 @@ from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
 from txconsul.door.server_context import CurrentTerm
-from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, error_text
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND, format_duration
@@ -39,6 +38,7 @@ from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
 from txconsul.leader.mesh.root_replacement import end_replacement, replace_root_if_due
 from txconsul.leader.proposals import Propose
 from txconsul.leader.waits import ObservedWaits
+from txconsul.methods.mesh.ca import StateReadOnly
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
 from txconsul.providers.ca_context import CAUnavailable

@@ -21,10 +21,10 @@ from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.door.long_reads import in_steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.mesh import config_entries, intentions
-from txconsul.endpoints.replicated_writes import NOT_REPLICATED, is_same_entry
 from txconsul.errors import InvalidRequest
 from txconsul.leader.replication import REQUESTS_AT_ONCE, Change, Replicator, RoundToken, call_datacenter, may_read
+from txconsul.methods.mesh import config_entries, intentions
+from txconsul.methods.replicated_writes import NOT_REPLICATED, is_same_entry
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry

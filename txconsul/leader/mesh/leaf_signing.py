@@ -21,12 +21,12 @@ from txconsul.connect.certificate_parsing import authority_key_id, hex_text, nan
 from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
 from txconsul.connect.root_records import intermediate_of, successor
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
-from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import format_time, pack_time, unpack_time
 from txconsul.leader.mesh.ca_state import CAState
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
+from txconsul.methods.mesh.ca import NotInitialized, SigningTooOften
 from txconsul.providers.verified_ca import VerifiedExternalCA
 from txconsul.records.mesh.ca import CAConfiguration, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert

@@ -27,7 +27,6 @@ from txconsul.connect import root_records
 from txconsul.connect.ca_settings import changes_key
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.following import follow
 from txconsul.interfaces import ICAProvider
@@ -35,6 +34,7 @@ from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.proposals import Propose
 from txconsul.leader.replication import ReplicationSource
+from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import provider_state
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate

@@ -19,13 +19,13 @@ from txconsul.codec.peer_stream import decode, encode
 from txconsul.connect.peering_token import encode_token, read_token, server_name
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError, invalid_as
 from txconsul.grpc.client import CallFailed, SingleCall, UnaryConversation
 from txconsul.grpc.server import StatusCode
 from txconsul.language.go.quote import quote
 from txconsul.leader.peering.addresses import advertised_addresses, dial_addresses
 from txconsul.leader.peering.connections import Peers
+from txconsul.methods.mesh import ca
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse

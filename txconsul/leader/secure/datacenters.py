@@ -15,9 +15,9 @@ from txconsul.connect.known_datacenters import (
     with_new_datacenter,
     without_datacenter,
 )
-from txconsul.endpoints.secure.errors import CannotForgetDatacenter
 from txconsul.errors import InvalidRequest
 from txconsul.leader.secure.writer import SecureWriter
+from txconsul.methods.secure.errors import CannotForgetDatacenter
 from txconsul.records.secrets import same_secret
 from txconsul.records.secure.cluster import KnownDatacenter, ServerAddresses, StoredInvitation
 from txconsul.records.secure.invitation import hash_secret

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredList, FirstError, gatherResults
 
 from txconsul.connect.root_lifetimes import LAST_CERTIFICATE_SECONDS
-from txconsul.endpoints.secure.errors import AgentNotFound, RemovalRefused
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.secure.admission import Identify, address_problem, agents_being_removed, is_being_removed
@@ -29,6 +28,7 @@ from txconsul.leader.secure.root_rotation import begin_distrust
 from txconsul.leader.secure.stored_phases import CHECK_SECONDS, PhaseStep, StoredPhases
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.waits import ObservedWaits
+from txconsul.methods.secure.errors import AgentNotFound, RemovalRefused
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.nodes import DeregisterRequest
 from txconsul.records.command import Command

@@ -1,4 +1,4 @@
-// Instances with their sidecars. The servers decide their status: see endpoints/catalog/failing.py.
+// Instances with their sidecars. The servers decide their status: see methods/catalog/failing.py.
 import { useMemo } from "./vendor/preact-htm.js";
 import { url } from "./data/api.js";
 import { ROWS_MAX, statusOfCheck, useFailing, worst } from "./health.js";

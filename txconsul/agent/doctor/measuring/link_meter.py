@@ -13,8 +13,8 @@ from txconsul.agent.doctor.measuring.link_probe import MEASURING_SECONDS_MAX, Li
 from txconsul.agent.doctor.waiting import after
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
-from txconsul.endpoints.operator import status
 from txconsul.gossip.pool import GossipPool
+from txconsul.methods.operator import status
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.link_measurements import LinkMeasurement

@@ -13,10 +13,10 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.port_probes import OPEN_SECONDS
-from txconsul.endpoints.operator import status
 from txconsul.gossip.pool import GossipPool
 from txconsul.gossip.protocol import addr_of
 from txconsul.language.duration import SECOND
+from txconsul.methods.operator import status
 from txconsul.records.operator.link_measurements import (
     ARRIVES,
     DROPPED,

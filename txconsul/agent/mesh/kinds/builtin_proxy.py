@@ -5,8 +5,8 @@ from __future__ import annotations
 from txconsul.agent.mesh.prepared_queries import polled_result
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, intentions_for, leaf_certificate
-from txconsul.endpoints.catalog import reads
-from txconsul.endpoints.mesh import ca
+from txconsul.methods.catalog import reads
+from txconsul.methods.mesh import ca
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService

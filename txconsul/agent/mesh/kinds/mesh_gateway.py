@@ -11,8 +11,8 @@ from txconsul.agent.mesh.kinds.mesh_gateway_peering import collect_peering
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, service_instances, service_subsets
 from txconsul.configuration.definitions.sidecar import SUFFIX
-from txconsul.endpoints.catalog import reads
-from txconsul.endpoints.mesh import config_entries
+from txconsul.methods.catalog import reads
+from txconsul.methods.mesh import config_entries
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.config_entry.requests import ConfigEntryQuery
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset

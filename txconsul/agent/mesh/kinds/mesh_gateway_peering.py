@@ -12,9 +12,9 @@ from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.agent.mesh.service_queries import or_envoys_own, service_instances
 from txconsul.agent.mesh.upstreams import compiled_chain
 from txconsul.connect.peering_token import server_name
-from txconsul.endpoints.mesh.implicit_upstreams import peered_upstreams
-from txconsul.endpoints.peering import exported_chains
 from txconsul.language.host_port import split_address
+from txconsul.methods.mesh.implicit_upstreams import peered_upstreams
+from txconsul.methods.peering import exported_chains
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService, Upstream

@@ -19,8 +19,8 @@ from twisted.python.failure import Failure
 from txconsul.agent.timers import cancel, in_background
 from txconsul.backoff import Backoff
 from txconsul.consensus import Consensus
-from txconsul.endpoints.operator import status
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
+from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -9,7 +9,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.timers import PeriodicService
 from txconsul.consensus import Consensus
-from txconsul.endpoints.operator.doctor.separate_clusters import WAY_OUT
+from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import FOREIGN_LEADER, OUTSIDE_GROUP
 

@@ -14,9 +14,9 @@ from twisted.internet.task import deferLater
 from txconsul.agent.doctor.waiting import error_message, within
 from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm
-from txconsul.endpoints.operator.cluster import state_digests
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.takeover import Servers
+from txconsul.methods.operator.cluster import state_digests
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.operator.state_comparison import (

@@ -1,0 +1,63 @@
+"""Where a change of C{exported-services} runs, and where it may add exports."""
+
+from __future__ import annotations
+
+from tests.methods.acl.permitted import EndpointTestCase
+from txconsul.codec.config_entry import entry_from
+from txconsul.door.method_registry import Rule
+from txconsul.errors import InvalidRequest
+from txconsul.methods.all_methods import METHODS
+from txconsul.records.command import Command
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+
+APPLY = METHODS["ConfigEntry.Apply"]
+SERVICES = [{"Name": "web", "Consumers": [{"Peer": "east"}]}]
+EXPORTS = entry_from({"Kind": "exported-services", "Name": "default", "Services": SERVICES})
+
+
+class ExportsTests(EndpointTestCase):
+    """A server of dc1."""
+
+    def redirected(self, datacenter=""):
+        """Return the datacenter that a request has after the redirect of a secondary."""
+        self.server.primary = "dc0"
+        return APPLY.redirect(ConfigEntryRequest(datacenter=datacenter, entry=EXPORTS), self.server).datacenter
+
+    def test_rule(self):
+        """Only a request for a secondary does not go to the primary."""
+        self.server.primary = "dc0"
+        requests = [ConfigEntryRequest(datacenter=name, entry=EXPORTS) for name in ("dc0", "dc2", "")]
+        self.assertEqual([APPLY.rule_of(one, self.server) for one in requests], [Rule.PRIMARY, Rule.WRITE, Rule.WRITE])
+
+    def test_noExports(self):
+        """The leader of a secondary without exports refuses it."""
+        self.assertRaises(InvalidRequest, self.redirected)
+
+    def test_otherSecondary(self):
+        """It passes on a request for another secondary, which may have some."""
+        self.assertEqual(self.redirected("dc2"), "dc2")
+
+    def test_follower(self):
+        """A follower may lag, so it leaves the decision to its leader, which the name tells that it is a secondary."""
+        self.server.status = self.server.status._replace(is_leader=False)
+        self.assertEqual(self.redirected(), "dc1")
+
+    def test_newExport(self):
+        """Only the primary accepts a new export."""
+        self.assertEqual(self.call("ConfigEntry.Apply", entry=EXPORTS).entry.services, EXPORTS.services)
+        self.assertRefused("except to remove", self.call, "ConfigEntry.Apply", datacenter="dc1", entry=EXPORTS)
+
+    def test_otherKind(self):
+        """The name of a datacenter does not restrict entries of other kinds."""
+        entry = entry_from({"Kind": "service-defaults", "Name": "web"})
+        self.assertEqual(self.call("ConfigEntry.Apply", datacenter="dc1", entry=entry).entry.name, "web")
+
+    def test_validateStored(self):
+        """The validation of an entry that is stored already succeeds."""
+        self.served.write(Command.CONFIG_ENTRY, self.call("ConfigEntry.Apply", entry=EXPORTS))
+        self.assertEqual(self.call("ConfigEntry.Validate", entry=EXPORTS), "dc1")
+
+    def test_validateWithOthers(self):
+        """The validation refuses an entry that the other entries do not allow."""
+        splitter = entry_from({"Kind": "service-splitter", "Name": "web", "Splits": [{"Weight": 100}]})
+        self.assertRefused("protocol", self.call, "ConfigEntry.Validate", entry=splitter)

@@ -1,0 +1,259 @@
+"""
+KVS: the key-value store.
+
+Source: Consul's documentation of the KV HTTP API.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from operator import attrgetter
+from typing import TYPE_CHECKING, TypeVar
+
+from msgspec.structs import replace
+
+from txconsul.door import long_reads
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import NoCommit, Rows, read, write
+from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded, Unavailable
+from txconsul.language.duration import MILLISECOND
+from txconsul.language.go.quote import quote
+from txconsul.methods.mixed_servers import check_deleted_prefix
+from txconsul.methods.unapplied_writes import may_begin_lock_delay
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import (
+    DirEntry,
+    ExpiringWriteRequest,
+    KeepExpiryRequest,
+    KeyListRequest,
+    KeyRequest,
+    KVSRequest,
+    TombstoneRequest,
+)
+from txconsul.state.db.watches import Key, kv_key, kv_prefix
+from txconsul.state.kv.empty_prefix_watches import common_prefix_length, extra_watch_keys
+from txconsul.state.kv.keys import Entries, KeyNames, cut
+from txconsul.steps import Steps
+
+if TYPE_CHECKING:
+    from txconsul.door.leader_context import LeaderContext
+    from txconsul.state.store import Store
+
+R = TypeVar("R")
+
+_KEY = attrgetter("key")
+#: Verbs that change a key, here and in transactions.
+WRITE_VERBS = frozenset({"set", "delete", "delete-cas", "delete-tree", "cas", "lock", "unlock"})
+#: Verbs that write the key.
+STORING_VERBS = frozenset({"set", "cas", "lock"})
+#: Verbs that set or remove its time of expiry.
+_WITH_EXPIRY = STORING_VERBS | {"unlock"}
+#: Verbs that only transactions have.
+_READ_VERBS = frozenset({"get", "get-tree", "get-or-empty"})
+_CHECK_VERBS = frozenset({"check-index", "check-session", "check-not-exists"})
+#: Consul's servers would keep expired keys.
+EXPIRY_CONDITION = "Keys can expire only while all servers of the datacenter run txconsul"
+
+
+@read("KVS.Get", KeyRequest, lambda request: (kv_key(request.key),), absent=lambda entry: entry is None)
+def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int, DirEntry | None]:
+    """The entry of one key; None if it does not exist."""
+    authorizer.require("read", "key", request.key)
+    return store.kv.get(request.key)
+
+
+def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
+    """The additional watch keys of a prefix while no key has it."""
+    return extra_watch_keys(store.tables.kv.ordered, prefix)
+
+
+@read(
+    "KVS.List",
+    KeyRequest,
+    lambda request: (kv_prefix(request.key),),
+    watch_state=lambda store, request: empty_prefix_keys(store, request.key),
+    reply=Rows("Entries", DirEntry),
+)
+def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_reads.Rows[Entries]:
+    """All keys under a prefix, with their values."""
+    authorizer.require_key_list(request.key)
+    if not store.kv.is_settled:
+        yield from store.kv.settle_in_steps()
+    index, entries = store.kv.list(request.key)
+    if authorizer.reads_keys(request.key):
+        return index, entries
+    return index, (yield from _readable(authorizer, entries, _KEY))
+
+
+@read(
+    "KVS.ListKeys",
+    KeyListRequest,
+    lambda request: (kv_prefix(request.prefix),),
+    watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
+)
+def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | KeyNames]:
+    """The names of the keys under a prefix, cut at a separator."""
+    authorizer.require_key_list(request.prefix)
+    if not store.kv.is_settled:
+        yield from store.kv.settle_in_steps()
+    if authorizer.reads_keys(request.prefix):
+        index, keys = store.kv.keys(request.prefix, request.seperator)
+        if isinstance(keys, KeyNames):
+            yield from keys.count_in_steps()
+        return index, keys
+    index, keys = store.kv.keys(request.prefix)
+    names = yield from _readable(authorizer, keys, bytes)
+    if request.seperator:
+        names = yield from _cut_at_separator(names, len(request.prefix), request.seperator)
+    return index, names
+
+
+def _readable(authorizer: Authorizer, rows: Iterable[R], key_of: Callable[[R], bytes]) -> Steps[list[R]]:
+    """The rows whose keys a token may read. They are sorted, so one check often covers all rows of a step."""
+    readable: list[R] = []
+    for batch in long_reads.in_steps(rows):
+        first, is_full = key_of(batch[0]), len(batch) == long_reads.STEP_ROWS
+        if is_full and authorizer.reads_keys(first[: common_prefix_length(first, key_of(batch[-1]))]):
+            readable += batch
+        else:
+            readable += authorizer.filter_readable(batch, lambda _, row: authorizer.may("read", "key", key_of(row)))
+        if is_full:
+            yield
+    return readable
+
+
+def _cut_at_separator(names: list[bytes], length: int, separator: bytes) -> Steps[list[bytes]]:
+    """Names cut after the first C{separator} behind their first C{length} bytes, each once."""
+    unique: dict[bytes, None] = {}
+    for batch in long_reads.in_steps(names):
+        unique |= cut(batch, length, separator)
+        yield
+    return [*unique]
+
+
+def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderContext | None) -> bool:
+    """
+    Validate and authorize a KV operation before it is proposed, for single writes and for transactions.
+
+    @param leader: None where nothing is written.
+    @return: False if the key's lock is delayed; lock delays go by the leader's clock, so they are not in the log.
+    @raise InvalidRequest: no key, an unknown verb, or a prefix that Consul's servers would delete differently.
+    @raise BadRequest: the key has a dot segment.
+    @raise PermissionDenied: the token may not do this.
+    """
+    if not entry.key and op != "delete-tree":
+        raise InvalidRequest("Must provide key")
+    if op == "delete-tree":
+        authorizer.require("write-prefix", "key", entry.key)
+        if leader is not None:
+            check_deleted_prefix(leader, entry.key)
+    elif op in WRITE_VERBS or op == "check-not-exists":
+        authorizer.require("write", "key", entry.key)
+        if op in STORING_VERBS and b"." in entry.key and leader is not None and not leader.any_key:
+            _refuse_dot_segments(entry.key)
+    elif op in _CHECK_VERBS:
+        authorizer.require("read", "key", entry.key)
+    elif op == "get-tree":
+        authorizer.require_key_list(entry.key)
+    elif op not in _READ_VERBS:
+        raise InvalidRequest(f"unknown KV operation: {op}")
+    if op != "lock" or leader is None:
+        return True
+    return not (leader.lock_delays.holds(entry.key, leader.now) or may_begin_lock_delay(store, leader, entry))
+
+
+def has_dot_segments(key: bytes) -> bool:
+    """Whether C{.} or C{..} stands between the slashes of a key."""
+    return not {b".", b".."}.isdisjoint(key.split(b"/"))
+
+
+def _refuse_dot_segments(key: bytes) -> None:
+    """
+    Refuse keys with dot segments, which a program that joins paths could take for another key. Consul does so since
+    1.22 (CVE-2025-11392). Existing keys can still be read and deleted.
+    """
+    if has_dot_segments(key):
+        raise BadRequest(
+            f"Invalid key name {quote(key)}: '.' and '..' may not stand between slashes."
+            " See disable_kv_key_validation in the agent configuration."
+        )
+
+
+@write("KVS.Apply", KVSRequest, Command.KVS, refusal="raft apply failed", timer="kvs.apply")
+def apply(store: Store, request: KVSRequest, authorizer: Authorizer, leader: LeaderContext) -> KVSRequest | NoCommit:
+    """Change a key. Returns true, or whether the condition held."""
+    if request.op not in WRITE_VERBS:
+        raise InvalidRequest(f"unknown KV operation: {request.op}")
+    if not check_verb(store, request.op, request.dir_ent, authorizer, leader):
+        return NoCommit(False)
+    return request if not request.token else replace(request, token="")
+
+
+@write(
+    "KVS.ApplyExpiring",
+    ExpiringWriteRequest,
+    Command.KVS,
+    after=lambda request, result, leader: result is not False,
+    refusal="raft apply failed",
+    timer="kvs.apply",
+    reply=bool,
+)
+def apply_expiring(
+    store: Store, request: ExpiringWriteRequest, authorizer: Authorizer, leader: LeaderContext
+) -> KVSRequest | NoCommit:
+    """Write a key that the leader deletes after some time. Returns whether the condition held."""
+    if request.write.op not in _WITH_EXPIRY:
+        raise InvalidRequest(f"a KV operation without expiry: {request.write.op}")
+    if request.ttl <= 0:
+        raise BadRequest("ttl: expected a duration of more than 0, such as 30s")
+    prepared = apply(store, request.write, authorizer, leader)
+    if isinstance(prepared, NoCommit):
+        return prepared
+    _require_expiry(leader)
+    expires_at = -(-(leader.wall() + request.ttl) // MILLISECOND)  # rounded up: never early
+    return replace(prepared, dir_ent=replace(prepared.dir_ent, expires_at=expires_at))
+
+
+def _require_expiry(leader: LeaderContext) -> None:
+    others = leader.expiry.other_servers()
+    if others:
+        raise NotYetUpgraded(f"{EXPIRY_CONDITION}. These run Consul, or an early release: {', '.join(others)}")
+
+
+@write(
+    "KVS.ApplyKeepingExpiry",
+    KeepExpiryRequest,
+    Command.KVS,
+    after=lambda request, result, leader: result is not False,
+    refusal="raft apply failed",
+    timer="kvs.apply",
+    reply=bool,
+)
+def apply_keeping_expiry(
+    store: Store, request: KeepExpiryRequest, authorizer: Authorizer, leader: LeaderContext
+) -> KVSRequest | NoCommit:
+    """
+    Check and set a key, with the time of expiry that a source has now: a renewal does not change the index, so a client
+    cannot know that time. The key keeps its lock index. Returns false also if the source does not exist.
+    """
+    if request.write.op != "cas":
+        raise BadRequest("ttl_of needs cas")
+    prepared = apply(store, request.write, authorizer, leader)
+    authorizer.require("read", "key", request.source)
+    source, existing = store.kv.get(request.source)[1], store.kv.get(request.write.dir_ent.key)[1]
+    if source is None or isinstance(prepared, NoCommit):
+        return NoCommit(False)
+    expires_at = leader.expiry.after_renewals(source)
+    if expires_at is None:
+        raise Unavailable(f"Nothing was written: the time of expiry of {quote(source.key)} is being changed. Try again")
+    if expires_at:
+        _require_expiry(leader)
+    entry = replace(prepared.dir_ent, expires_at=expires_at, lock_index=existing.lock_index if existing else 0)
+    return replace(prepared, dir_ent=entry)
+
+
+@write("Tombstone.Reap", TombstoneRequest, Command.TOMBSTONE, timer="leader.reapTombstones")
+def reap(store: Store, request: TombstoneRequest, authorizer: Authorizer, leader: LeaderContext) -> TombstoneRequest:
+    """Delete old tombstones. Only the leader itself calls this."""
+    authorizer.require("write", "acl")
+    return request

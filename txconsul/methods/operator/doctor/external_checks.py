@@ -1,0 +1,32 @@
+"""Checks of external nodes that nothing runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from txconsul.methods.operator.doctor.wording import NAMES_MAX, join_names
+from txconsul.records.operator.doctor import NODES, WARNING, Examination, Finding
+
+
+def check_external_checks(examination: Examination) -> Iterator[Finding]:
+    """
+    Yield a single finding that lists the health checks of external nodes that no agent is running, if there are any.
+    """
+    # Only the leader reports such checks.
+    found = next((report.not_run for report in examination.reports if report.not_run), None)
+    if found is None:
+        return
+    names: dict[str, list[str]] = {}
+    for check in found.checks:
+        names.setdefault(check.reason, []).append(f"{check.check_id} on {check.node}")
+    causes = [f"{join_names(some[:NAMES_MAX], len(some))}: {reason}." for reason, some in names.items()]
+    what = "a check of an external node" if found.total == 1 else f"{found.total} checks of external nodes"
+    yield Finding(
+        problem="checks-not-run",
+        title=f"Nothing runs {what}",
+        cause=" ".join(["A failure would not be noticed.", *causes]),
+        action="Set external_checks.enabled at two agents that reach these nodes, with a token that may write the "
+        "checks. The output of a refused check says why: correct its definition, or external_checks.allowed_cidrs.",
+        severity=WARNING,
+        area=NODES,
+    )

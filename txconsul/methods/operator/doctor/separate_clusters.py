@@ -1,0 +1,87 @@
+"""The rules about servers of one datacenter that belong to different Raft groups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from txconsul.methods.operator.doctor import conditions
+from txconsul.methods.operator.doctor.wording import join_names
+from txconsul.records.operator.doctor import CRITICAL, SERVERS, AgentReport, Examination, Finding
+
+#: The advice of the doctor, and of the log.
+WAY_OUT = (
+    "Only if the clusters were meant to be one: choose the one whose data you keep. Stop the servers of the other one, "
+    "move their data directories away, and start them with --retry-join for a remaining server, without --bootstrap "
+    "and --bootstrap-expect. See 'Two clusters in one datacenter' in the documentation on troubleshooting."
+)
+_MOVE_BACK = (
+    "The servers need no change. To move this agent back, run 'txconsul leave' here, let its retry_join lead only to "
+    "its former cluster, and start it without -rejoin. Joining it while it runs would merge the gossip pools. If it "
+    "should stay, run 'txconsul force-leave -prune NAME' here for each of its former servers."
+)
+_FORGET = "Both clusters can keep their data. Run 'txconsul force-leave -prune NAME' here for each such failed server."
+
+
+def check_separate_clusters(examination: Examination) -> Finding | None:
+    """
+    Return a finding if the servers form separate Raft clusters, which each have a leader and have no voter in common.
+    Otherwise return None.
+
+    The advice gives up data only if the servers of several clusters have joined one gossip pool.
+    """
+    groups: list[list[AgentReport]] = []
+    for report in sorted(examination.reports, key=lambda report: report.node):
+        if report.address and report.leader and report.voters:
+            related = [group for group in groups if any(_share_a_server(report, other) for other in group)]
+            groups = [group for group in groups if group not in related]
+            groups.append([*[other for group in related for other in group], report])
+    if len(groups) < 2:
+        return None
+    names = sorted([join_names([report.node for report in group]) for group in groups])
+    outside = [group for group in groups if not any(report.node in examination.alive_servers for report in group)]
+    effect, action = "Client agents may use any of them.", WAY_OUT
+    if len(groups) - len(outside) < 2:
+        former = join_names(sorted(report.node for group in outside for report in group))
+        effect = f"This agent does not gossip with {former}, and only knows the addresses as those of failed servers."
+        action = _FORGET if examination.reports[0].address else _MOVE_BACK
+    return Finding(
+        problem="separate-clusters",
+        title="The servers form separate clusters",
+        cause=f"The servers form {len(groups)} separate clusters, each with its own leader and data: "
+        f"{'; '.join(names)}. {effect}",
+        action=action,
+        severity=CRITICAL,
+        area=SERVERS,
+        nodes=tuple(sorted(report.node for group in groups for report in group)),
+        breaks=(conditions.COMMITS,),
+    )
+
+
+def check_datacenter_names(examination: Examination, datacenter: str) -> Iterator[Finding]:
+    """Yield a finding for each datacenter's name that several clusters in the WAN pool have."""
+    clusters = max((report.same_named for report in examination.reports), key=len)
+    for name in sorted({cluster.datacenter for cluster in clusters}):
+        if name == datacenter and check_separate_clusters(examination) is not None:
+            continue
+        servers = sorted(join_names(cluster.servers) for cluster in clusters if cluster.datacenter == name)
+        title = f"{len(servers)} clusters have the datacenter name {name}"
+        yield Finding(
+            problem="shared-datacenter-name",
+            title=title,
+            cause=f"{title}, each with its own data: {'; '.join(servers)}. Requests from other datacenters for {name} "
+            "may read and write any of them.",
+            action=f"Stop the servers of the cluster that should not be {name}, and keep their data. If it is another "
+            "site, give all its agents another name in the setting datacenter before you start them again.",
+            severity=CRITICAL,
+            area=SERVERS,
+            subject=name,
+            datacenters=(name,),
+            breaks=(conditions.responds(name),),
+        )
+
+
+def _share_a_server(one: AgentReport, other: AgentReport) -> bool:
+    """Return whether two servers' Raft groups overlap. Addresses count only if a report has no IDs."""
+    if one.group and other.group:
+        return not {member.id for member in one.group}.isdisjoint(member.id for member in other.group)
+    return not {one.address, *one.voters}.isdisjoint({other.address, *other.voters})

@@ -1,0 +1,231 @@
+"""What agents warn of by themselves. They send only a code, and the words are from here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from txconsul.methods.operator.doctor import conditions
+from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT
+from txconsul.methods.operator.doctor.wording import join_names
+from txconsul.records.operator import client_problems as codes
+from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentReport, Finding
+from txconsul.serf.rejoining import FOLLOW_SECONDS
+
+
+class WarningWords(NamedTuple):
+    """
+    The texts of the doctor's finding for one kind of warning. In C{title} and C{cause}, C{{}} stands for the names of
+    the agents.
+
+    @ivar may_follow: whether the warning may be a mere consequence of the agent being unreachable.
+    """
+
+    title: str
+    cause: str
+    action: str
+    severity: str = WARNING
+    may_follow: bool = False
+
+
+_CONFIRM = "If you have meant this, delete the file 'protection' in its data directory, and run txconsul reload there."
+_WEAKER = f"The agent's log names the settings. Put back its files, and restart it. {_CONFIRM}"
+
+WARNINGS: Mapping[str, WarningWords] = {
+    codes.OUTSIDE_GROUP: WarningWords(
+        "The Raft group of {} lacks its ID",
+        "The Raft data of {} is that of a group which lacks the server's own ID, so it neither votes nor leads. Its "
+        "log names that ID and the group.",
+        "If the server is new or was removed, it waits until a leader adds it. Otherwise its file node-id, its setting "
+        "node_id or its folder raft/ is that of another server: stop it, and put back the right one.",
+        may_follow=True,
+    ),
+    codes.FOREIGN_LEADER: WarningWords(
+        "Another cluster has added {}",
+        "The leader of another cluster sends its log to {}. Such a server refuses it and keeps its own data, which "
+        "client agents may use. Its log names that leader.",
+        WAY_OUT,
+        CRITICAL,
+    ),
+    codes.OTHER_CLUSTER: WarningWords(
+        "{} waits for its own cluster, and finds another one",
+        "The servers of its own cluster do not respond to {}, and retry_join or a former address leads to another "
+        f"cluster. A client agent joins that one after {FOLLOW_SECONDS:.0f} s. A server with Raft data never does. "
+        "The log there names the address.",
+        "If its own servers should run, start them, or repair the network. To move a client agent at once, run "
+        "'txconsul join' with that address. To move a server, give it an empty data directory.",
+        CRITICAL,
+    ),
+    codes.NEEDS_RESTART: WarningWords(
+        "The installation of {} has changed",
+        "txconsul was installed anew or removed under {}. An agent loads some modules late, so requests may fail.",
+        "Restart the agent.",
+    ),
+    codes.UNAPPLIED_SETTINGS: WarningWords(
+        "Changed settings need a restart of {}",
+        "A reload at {} found changed settings that only a restart applies. The log there names all of them.",
+        "Restart the agent. Or change the settings back, and reload.",
+    ),
+    codes.LOG_SET_ASIDE: WarningWords(
+        "The Raft log of {} was set aside",
+        "At a start of {}, the Raft log did not continue the newest snapshot. The server uses the snapshot, and keeps "
+        "its earlier data in the folder raft.set-aside-ID of its data directory.",
+        "If the server had stopped while it received or restored that snapshot, delete that folder. If the snapshot "
+        "was copied there by mistake, follow the steps in the server's log.",
+    ),
+    codes.MANAGEMENT_BY_DEFAULT: WarningWords(
+        "Requests without a token get a management token at {}",
+        "The default token or the dns token at {} is a management token: it has acl:write. Anyone who reaches such an "
+        "agent uses that token.",
+        "Replace it with 'txconsul acl set-agent-token', and remove it from acl.tokens. The log there says which one.",
+        CRITICAL,
+    ),
+    codes.ACLS_OFF: WarningWords(
+        "ACLs are off at {}",
+        "ACLs are off at {}, although servers have them. Anyone who reaches such an agent can control it, and a server "
+        "without ACLs gives all data to anyone.",
+        "Set acl.enabled = true there, and restart the agent.",
+        CRITICAL,
+    ),
+    codes.WEAKER_ACLS: WarningWords(
+        "Access control is weaker at {}",
+        "ACLs at {} deny less than at an earlier start, or are off.",
+        _WEAKER,
+        CRITICAL,
+    ),
+    codes.WEAKER_TLS: WarningWords(
+        "TLS is weaker at {}",
+        "TLS at {} verifies less than at an earlier start.",
+        _WEAKER,
+        CRITICAL,
+    ),
+    codes.WEAKER_GOSSIP: WarningWords(
+        "Gossip encryption is weaker at {}",
+        "Gossip encryption was required at {} at an earlier start, and is not now.",
+        _WEAKER,
+        CRITICAL,
+    ),
+    codes.NEW_AUTHORITY: WarningWords(
+        "Another CA is trusted at {}",
+        "None of the CAs of an earlier start is trusted at {}. Certificates of other CAs are accepted instead.",
+        f"If ca_file or ca_path is from another cluster, put back the right one, and reload the agent. {_CONFIRM}",
+        CRITICAL,
+    ),
+    codes.NEW_MANAGEMENT_TOKEN: WarningWords(
+        "The initial management token has changed at {}",
+        "acl.tokens.initial_management at {} is another token than before. It gets all permissions too.",
+        f"If the file is from another cluster, put back the right one, and delete that token. {_CONFIRM}",
+    ),
+    codes.FOREIGN_INVITATION: WarningWords(
+        "The invitation of {} is from another cluster",
+        "The invitation that is given to {} is from another cluster or datacenter, and is not used.",
+        "To move an agent, remove it here, and start it with an empty data directory. Otherwise restart it without "
+        "that invitation.",
+    ),
+    codes.REMOVED_AGENT: WarningWords(
+        "{} was removed from the cluster",
+        "{} was removed from the cluster, so the servers refuse its certificate and its tokens.",
+        "Stop it. To bring it back, start it with an empty data directory and a new invitation. Create one at another "
+        "agent with txconsul invite create, for a server with -server.",
+        CRITICAL,
+    ),
+    codes.LOST_RAFT_DATA: WarningWords(
+        "The Raft data of {} was lost",
+        "The Raft data of {} was missing at a start, and no leader has sent it again. A cluster that was founded "
+        "afterwards has none of the earlier data.",
+        "Start the other servers, or put back a copy of the data directory. If they are gone for good and there is no "
+        "leader, stop this server, delete the file 'protection' in its data directory, and start it with "
+        "bootstrap_expect = 1. When it leads, restore a snapshot. To keep a new, empty cluster instead, delete that "
+        "file, and run txconsul reload there.",
+        CRITICAL,
+    ),
+    codes.LOST_DATA_FILES: WarningWords(
+        "The data directory of {} has lost files",
+        "The data directory of {}, or a file in it that the next start needs, was deleted or replaced while the agent "
+        "runs, or the agent may not access it any more. The log there names the paths. What the agent stores may be "
+        "lost when it stops.",
+        "If the files are there, give them back to the agent's user (chown, chmod). Otherwise, if it is a server, "
+        "first save the data with 'txconsul snapshot save FILE'. If the files were only moved within their file "
+        "system, stop the agent, and move them back together with any new ones. If not, replace the agent like a lost "
+        "machine, with an empty data directory. If no other server has the data, restore that snapshot.",
+        CRITICAL,
+    ),
+    codes.LOST_REGISTRATION: WarningWords(
+        "{} has lost a service or a check",
+        "The stored registration of a service or a check at {} is damaged, so it is missing since the agent's start. "
+        "The log there names the file.",
+        "Register the service or check again. If it is not needed any more, delete the file, and restart the agent.",
+    ),
+    codes.UNSTORED_CHANGE: WarningWords(
+        "{} has not stored a change",
+        "A change of maintenance mode, a service or a check is in effect at {}, but was not stored. A restart may undo "
+        "it. The log there has the disk's error.",
+        "Make space in the data directory, or repair its disk. The agent then stores the change within 30 seconds.",
+    ),
+    codes.OPEN_PERMISSIONS: WarningWords(
+        "Intentions at {} allow more than their permissions",
+        "An intention has permissions for a caller whom a wildcard denies. Requests that match none of them get the "
+        "default policy of {}, which allows them.",
+        "txconsul intention list names them. End their permissions with a deny for the PathPrefix /, or set "
+        "default_intention_policy to deny.",
+    ),
+    codes.KEYS_FROM_OLD_PRIMARY: WarningWords(
+        "kv_replication at {} still copies from the old primary",
+        "This datacenter was promoted, but kv_replication at {} has the old primary as its source. When that "
+        "replication continues, it undoes the changes of its keys that were made here.",
+        "If these keys are now written here, remove that kv_replication at all servers of this datacenter and restart "
+        "them, before the old primary returns.",
+    ),
+    codes.LOST_SOCKET: WarningWords(
+        "A Unix socket of {} was deleted",
+        "The file of a Unix socket at which {} listens was deleted, so no client can connect there. The log there "
+        "names the path.",
+        "Restart the agent. Keep the socket in a directory that no other program cleans up.",
+        CRITICAL,
+    ),
+    codes.FORMER_SERVER: WarningWords(
+        "{} was a server",
+        "The data directory of {} is that of a server, but the agent runs as a client agent.",
+        f"Set server = true there, and restart the agent. {_CONFIRM}",
+    ),
+}
+
+
+def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
+    """
+    Yield the doctor's findings for the warnings that agents have raised about themselves in C{reports}.
+
+    Servers with the same warning share one finding. A client agent's warning gets a separate finding.
+    """
+    groups: dict[tuple[str, bool], list[AgentReport]] = {}
+    for report in reports:
+        for code in report.warnings:
+            groups.setdefault((code, bool(report.address)), []).append(report)
+    for (code, _), group in groups.items():
+        names = [report.node for report in group]
+        settings = sorted({key for report in group for key in report.unapplied_settings})
+        finding = warning_finding(code, join_names(names), join_names(names), names, settings)
+        yield replace(finding, nodes=tuple(names), subject=names[0] if len(names) == 1 else "", area=AGENT)
+
+
+def warning_finding(code: str, who: str, names: str, nodes: Sequence[str], settings: Sequence[str] = ()) -> Finding:
+    """
+    Return the doctor's finding for a warning with the code C{code}, which the agents C{nodes} have raised.
+
+    @param who: the words that name these agents in the finding's title.
+    @param names: the words that name these agents in the finding's longer text, its C{cause}.
+    @param settings: the keys of the changed settings that need a restart at these agents.
+    """
+    unknown = WarningWords("A warning at {}", "A newer release at {} warns of a problem.", "Read the log there.")
+    words = WARNINGS.get(code, unknown)
+    changed = f" Changed: {join_names(settings)}." if settings and code == codes.UNAPPLIED_SETTINGS else ""
+    return Finding(
+        problem=code,
+        title=words.title.format(who),
+        cause=words.cause.format(names) + changed,
+        action=words.action,
+        severity=words.severity,
+        needs=tuple(map(conditions.reachable, nodes)) if words.may_follow else (),
+    )

@@ -1,0 +1,307 @@
+"""From what a secondary datacenter has to what its promotion would lose, and the steps. All functions are pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
+from txconsul.methods.operator.doctor.wording import format_age, join_names, plain_error
+from txconsul.records.operator.jobs import JobStatus
+from txconsul.records.operator.promotion import BLOCKER, LOSS, NOTE, PromotionCheck, PromotionFinding
+
+_ENABLE_TOKEN_REPLICATION = "While {} runs, set acl.enable_token_replication at the servers here to keep them."
+_GET_MANAGEMENT_TOKEN = "Set acl.tokens.initial_management at the servers here when you change primary_datacenter."
+
+
+class PrimaryACLs(NamedTuple):
+    """
+    How the ACLs of the primary datacenter differ.
+
+    @ivar missing_tokens: the number of its global tokens that are not replicated.
+    @ivar auth_methods: the names of those that the secondary lacks.
+    @ivar binding_rules: the number of rules of these methods.
+    @ivar extra_tokens: the accessor IDs of the secondary's global tokens that the primary lacks.
+    """
+
+    missing_tokens: int
+    auth_methods: Sequence[str]
+    binding_rules: int
+    extra_tokens: Sequence[str]
+
+
+class SecondaryACLs(NamedTuple):
+    """
+    The ACLs of the secondary datacenter.
+
+    @ivar has_management_token: one that has not expired is stored there.
+    @ivar has_initial_token: the server has C{acl.tokens.initial_management}.
+    @ivar has_remaining_tokens: it has global tokens without token replication, as a former primary does.
+    @ivar in_primary: None if the primary did not list its ACLs.
+    """
+
+    replicates_tokens: bool
+    has_management_token: bool
+    has_initial_token: bool
+    has_remaining_tokens: bool
+    in_primary: PrimaryACLs | None
+
+
+@dataclass(kw_only=True)
+class PromotionFacts:
+    """
+    What a server of a secondary datacenter knows.
+
+    @ivar now: in seconds since 1970.
+    @ivar servers: the names of the servers of each datacenter, without those that have left.
+    @ivar older_voters: those that cannot take part in a promotion, with their versions.
+    @ivar older_datacenters: the other secondaries that have such servers.
+    @ivar replication: the leader's jobs that copy from the primary; empty if this server is not the leader.
+    @ivar paused: replication is paused, because the primary is another cluster than before.
+    @ivar acls: None if they are disabled.
+    @ivar lacks_root: the mesh is enabled, but has no root certificate here.
+    @ivar provider_error: why the CA provider cannot work in a primary datacenter.
+    @ivar copies_keys: a C{kv_replication} here has the primary as its source.
+    @ivar is_secured: the datacenters were added by invitations.
+    """
+
+    datacenter: str
+    primary: str
+    now: int
+    primary_responds: bool
+    servers: Mapping[str, Sequence[str]]
+    has_leader: bool = True
+    older_voters: Sequence[str] = ()
+    failed_voters: Sequence[str] = ()
+    older_datacenters: Sequence[str] = ()
+    replication: Sequence[JobStatus] = ()
+    paused: bool = False
+    acls: SecondaryACLs | None = None
+    has_mesh: bool = False
+    lacks_root: bool = False
+    provider: str = ""
+    provider_error: str = ""
+    uses_gateways: bool = False
+    copies_keys: bool = False
+    is_secured: bool = False
+
+
+def assess_promotion(facts: PromotionFacts) -> PromotionCheck:
+    """The consequences of a promotion, the most severe first, and its steps."""
+    replicated_at = min([job.last_success for job in facts.replication], default=0)
+    findings = [
+        *_check_voters(facts),
+        *_check_mesh(facts),
+        *_check_tokens(facts),
+        *_check_auth_methods(facts),
+        _check_replication(facts, replicated_at),
+        _finding(
+            NOTE,
+            "unreplicated-data",
+            f"The keys, services, sessions, prepared queries, local tokens and peerings of {facts.primary} stay there. "
+            "Only its snapshot has them, apart from the keys that kv_replication copies.",
+        ),
+    ]
+    findings.sort(key=lambda finding: (BLOCKER, LOSS, NOTE).index(finding.severity))
+    return PromotionCheck(
+        datacenter=facts.datacenter,
+        primary_datacenter=facts.primary,
+        primary_responds=facts.primary_responds,
+        ready=all(finding.severity == NOTE for finding in findings),
+        last_replication=pack_time(replicated_at * SECOND) if replicated_at else None,
+        findings=tuple(findings),
+        steps=tuple(_steps(facts)),
+    )
+
+
+def assess_without_token(
+    datacenter: str, primary: str, replicates_tokens: bool, has_remaining_tokens: bool, copies_keys: bool
+) -> PromotionCheck:
+    """What needs no permission: C{/v1/acl/replication} and earlier changes of the primary show it too."""
+    if replicates_tokens:
+        text = f"The token cannot be checked. Run txconsul operator doctor, or use a token that {datacenter} has."
+        findings = [_finding(BLOCKER, "unchecked-token", text)]
+    else:
+        text = f"The token cannot be checked, since only {primary} has tokens. So the other checks were not made."
+        findings = [
+            _finding(BLOCKER, "unchecked-token", text),
+            _no_management_token(datacenter),
+            *_check_uncompared_tokens(datacenter, primary, has_remaining_tokens),
+        ]
+    facts = PromotionFacts(
+        datacenter=datacenter, primary=primary, now=0, primary_responds=False, servers={}, copies_keys=copies_keys
+    )
+    return PromotionCheck(
+        datacenter=datacenter,
+        primary_datacenter=primary,
+        limited=True,
+        findings=tuple(findings),
+        steps=tuple(_steps(facts)),
+    )
+
+
+def _finding(severity: str, problem: str, text: str) -> PromotionFinding:
+    return PromotionFinding(problem=problem, severity=severity, text=text)
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def _check_voters(facts: PromotionFacts) -> Iterator[PromotionFinding]:
+    if not facts.has_leader:
+        yield _finding(BLOCKER, "no-leader", f"{facts.datacenter} has no leader. Run txconsul operator doctor.")
+    if facts.older_voters:
+        text = f"These voters cannot take part in a promotion: {join_names(facts.older_voters)}. Upgrade them first."
+        yield _finding(BLOCKER, "older-voters", text)
+    if facts.failed_voters:
+        remove = "operator remove-agent" if facts.is_secured else "force-leave"
+        text = (
+            f"All voters must name the new primary, but these are not running: {join_names(facts.failed_voters)}. "
+            f"Start them, or remove them with txconsul {remove}."
+        )
+        yield _finding(BLOCKER, "failed-voters", text)
+
+
+def _check_mesh(facts: PromotionFacts) -> Iterator[PromotionFinding]:
+    if facts.provider_error:
+        text = (
+            f"The CA provider {facts.provider} cannot make a root certificate: {plain_error(facts.provider_error)}. "
+            "Correct that with txconsul connect ca set-config."
+        )
+        yield _finding(BLOCKER, "ca-provider", text)
+    if facts.lacks_root:
+        text = (
+            f"{facts.datacenter} has never received the root certificate of {facts.primary}. It would start a new "
+            "service mesh, which does not trust the present certificates."
+        )
+        yield _finding(LOSS, "no-root", text)
+    if facts.has_mesh and facts.older_datacenters:
+        text = (
+            f"Consul or an older txconsul runs in {join_names(facts.older_datacenters)}. Those servers do not confirm "
+            "a new root certificate, so it may take LeafCertTTL until that is used."
+        )
+        yield _finding(NOTE, "older-datacenters", text)
+
+
+def _no_management_token(datacenter: str, advice: str = _GET_MANAGEMENT_TOKEN) -> PromotionFinding:
+    text = f"No management token would work: {datacenter} has none with the policy global-management. "
+    return _finding(BLOCKER, "no-management-token", text + advice)
+
+
+def _tokens_not_replicated(primary: str, tokens: str) -> PromotionFinding:
+    text = f"{tokens} of {primary} would be lost, also those of agents and services: they were never replicated. "
+    return _finding(LOSS, "unreplicated-tokens", text + _ENABLE_TOKEN_REPLICATION.format(primary))
+
+
+def _check_uncompared_tokens(datacenter: str, primary: str, has_remaining_tokens: bool) -> Iterator[PromotionFinding]:
+    yield _tokens_not_replicated(primary, "The newer global tokens" if has_remaining_tokens else "All global tokens")
+    if has_remaining_tokens:
+        text = (
+            f"The earlier global tokens of {datacenter} would work again, and deletions may be missing: {primary} did "
+            "not list its tokens. Review them after the promotion."
+        )
+        yield _finding(LOSS, "missing-deletions", text)
+
+
+def _check_tokens(facts: PromotionFacts) -> Iterator[PromotionFinding]:
+    acls = facts.acls
+    if acls is None:
+        return
+    if not acls.has_management_token and acls.has_initial_token:
+        text = "The only management token would be acl.tokens.initial_management. Every server here needs that setting."
+        yield _finding(NOTE, "initial-management-token", text)
+    elif not acls.has_management_token and facts.is_secured:
+        yield _no_management_token(facts.datacenter, f"Start or restore {facts.primary}, so that one is replicated.")
+    elif not acls.has_management_token:
+        yield _no_management_token(facts.datacenter)
+    if acls.in_primary is None:
+        if not acls.replicates_tokens:
+            yield from _check_uncompared_tokens(facts.datacenter, facts.primary, acls.has_remaining_tokens)
+        return
+    if extra := acls.in_primary.extra_tokens:
+        text = (
+            f"Deletions may be missing: {facts.datacenter} would accept {_count(len(extra), 'global token')} that "
+            f"{facts.primary} has deleted or never had: {join_names(extra)}. Review them after the promotion."
+        )
+        yield _finding(LOSS, "missing-deletions", text)
+    if (missing := acls.in_primary.missing_tokens) and not acls.replicates_tokens:
+        yield _tokens_not_replicated(facts.primary, _count(missing, "global token"))
+    elif missing:
+        text = f"{_count(missing, 'global token')} of {facts.primary} would be lost: not replicated yet."
+        yield _finding(LOSS, "unreplicated-tokens", text)
+
+
+def _check_auth_methods(facts: PromotionFacts) -> Iterator[PromotionFinding]:
+    if facts.acls is None:
+        return
+    advice = f"Create them in {facts.datacenter}; those with TokenLocality global after the promotion."
+    if (listed := facts.acls.in_primary) is None:
+        text = f"Auth methods and binding rules are never replicated, and {facts.primary} did not list its own. "
+        yield _finding(NOTE, "auth-methods", text + advice)
+    elif listed.auth_methods:
+        text = (
+            f"Auth methods are never replicated. These of {facts.primary} would be lost, with "
+            f"{_count(listed.binding_rules, 'binding rule')}: {join_names(listed.auth_methods)}. "
+        )
+        yield _finding(LOSS, "auth-methods", text + advice)
+
+
+def _check_replication(facts: PromotionFacts, replicated_at: int) -> PromotionFinding:
+    """A failure counts as a loss only while the primary responds, since it can be repaired then."""
+    if not facts.replication:
+        return _finding(NOTE, "replication", "The age of the last replication is unknown: no leader reports it.")
+    if replicated_at:
+        text = f"The last replication from {facts.primary} was {format_age(facts.now - replicated_at)} ago."
+    else:
+        never = [job.subject for job in facts.replication if not job.last_success]
+        text = f"No replication of {join_names(never)} from {facts.primary} is known to have succeeded."
+    errors = [job.last_error for job in facts.replication if job.failing_since]
+    if facts.paused:
+        text += f" {facts.primary} is another cluster since then, so its later changes are lost unless it is restored."
+    elif errors and facts.primary_responds:
+        return _finding(LOSS, "replication", f"{text} It fails: {plain_error(errors[0])}. Repair that first.")
+    elif not facts.primary_responds:
+        text += f" {facts.primary} does not respond, so later changes of its ACLs and config entries would be lost."
+    return _finding(NOTE if replicated_at else LOSS, "replication", text)
+
+
+def _steps(facts: PromotionFacts) -> Iterator[str]:
+    new, old = facts.datacenter, facts.primary
+    setting = f'primary_datacenter = "{new}"'
+
+    def servers(datacenter: str) -> str:
+        names = facts.servers.get(datacenter)
+        return f"the servers of {datacenter}" + (f" ({', '.join(names)})" if names else "")
+
+    if facts.paused:
+        yield f"Decide between this promotion and restoring the snapshot of {old}."
+    elif facts.primary_responds:
+        yield f"Stop changing ACLs, configuration entries and intentions, and save a snapshot of {old}."
+    else:
+        yield f"Make sure that {old} is lost, and not only the link to it. Restoring its snapshot is the alternative."
+    if facts.copies_keys:
+        yield (
+            f"If the keys that are copied from {old} will be written in {new}, remove that kv_replication at "
+            f"{servers(new)}. Otherwise it undoes those writes once it reaches {old}."
+        )
+    gateways = ", remove primary_gateways" if facts.uses_gateways else ""
+    yield f"Set {setting} at {servers(new)}{gateways}, and restart them one by one."
+    if facts.uses_gateways:
+        setting += f" and primary_gateways to the mesh gateways of {new}"
+    joins = "" if facts.is_secured else f" check that their retry_join_wan or gateways lead to {new},"
+    for other in sorted(facts.servers.keys() - {new, old}):
+        yield f"Set {setting} at {servers(other)},{joins} and restart them one by one."
+    if facts.acls is not None and not facts.is_secured:
+        setting += ", acl.enable_token_replication and acl.tokens.replication"
+    if facts.primary_responds:
+        yield f"Set {setting} at {servers(old)}, and restart them one by one."
+    else:
+        yield f"Before {old} returns, set {setting} at its servers."
+        if facts.is_secured:
+            yield f"If it will not return, run txconsul operator datacenter forget {old}."
+        else:
+            yield f"If it will not return, run txconsul force-leave -wan -prune NODE.{old} for each of {servers(old)}."
+    yield "Run txconsul operator doctor in each datacenter. It shows what the promotion still waits for."
