@@ -13,7 +13,7 @@ from tests.fuzz.target import Target, choice_and_rest, in_pieces
 from tests.rpc import fuzzing
 from txconsul.codec import json
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.methods.all_methods import METHODS as ENDPOINTS
+from txconsul.methods.all_methods import METHODS as DECLARED
 from txconsul.raft.messages import AppendEntriesReply, InstallSnapshotReply, VoteReply
 from txconsul.rpc import call, frames
 from txconsul.rpc.raft.decoding import RaftHeader, RaftRequest, Requests, Responses
@@ -106,7 +106,7 @@ def _read_body(data: bytes) -> None:
         if isinstance(row.reply, LongReplyForm):
             with suppress(BadMessage):
                 finish(row.reply.decode_in_steps(body))
-        row.reply.decode(body, ENDPOINTS[row.name].request())
+        row.reply.decode(body, DECLARED[row.name].request())
         return
     is_typed = body.startswith(TYPED_MARK)
     form = row.request
@@ -124,7 +124,7 @@ def _requests() -> Iterator[tuple[str, bytes]]:
     """Yield the bodies of a request for each method, by its name."""
     for name in _METHODS:
         form = SERVED[name].request
-        request = filled(ENDPOINTS[SERVED[name].name].request)
+        request = filled(DECLARED[SERVED[name].name].request)
         yield name, form.encode(request, "")
         if form.is_typed:
             yield name, form.encode_typed(request, "")

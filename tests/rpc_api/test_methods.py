@@ -15,7 +15,7 @@ from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.door.method_registry import Rule
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.errors import UnknownMethod, UnknownService, is_unknown_method
-from txconsul.methods.all_methods import METHODS as ENDPOINTS
+from txconsul.methods.all_methods import METHODS as DECLARED
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService
@@ -160,13 +160,13 @@ class TableTests(SynchronousTestCase):
 
     def test_everyMethodCanBeAsked(self) -> None:
         """Every method that can be forwarded is in the table."""
-        distant = {name for name, one in ENDPOINTS.items() if one.rule is not Rule.AGENT}
+        distant = {name for name, one in DECLARED.items() if one.rule is not Rule.AGENT}
         self.assertEqual(distant - set(CALLED) - _OWN, set())
 
     def test_everyRowIsServed(self) -> None:
         """Every row belongs to an endpoint, and uses its request type."""
         for row in METHODS:
-            endpoint = ENDPOINTS[row.name]
+            endpoint = DECLARED[row.name]
             request = endpoint.request()
             found, token = row.request.decode(row.request.encode(request, "secret"))
             self.assertIs(type(found), endpoint.request, row.name)
@@ -333,7 +333,7 @@ class FormTests(SynchronousTestCase):
     def test_fuzzedReplies(self, value: Any, method: str) -> None:
         """Any value is a reply or refused."""
         row = SERVED[method]
-        request = ENDPOINTS[row.name].request()
+        request = DECLARED[row.name].request()
         with contextlib.suppress(BadMessage):
             row.reply.decode(pack(value), request)
 

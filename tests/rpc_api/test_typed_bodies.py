@@ -22,7 +22,7 @@ from txconsul.codec.gomsgpack import BadMessage, decode, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader
 from txconsul.door.read_responses import ReadResponse
 from txconsul.methods.acl.objects import stubs_of
-from txconsul.methods.all_methods import METHODS as ENDPOINTS
+from txconsul.methods.all_methods import METHODS as DECLARED
 from txconsul.records.acl.objects import ACLPolicy
 from txconsul.records.acl.requests import ACLPolicyListStub
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
@@ -46,7 +46,7 @@ class BodyTests(SynchronousTestCase):
         """The server reads the same request and token as from Consul's format, for each method."""
         for row in CALLED.values():
             if row.request.is_typed:
-                request = ENDPOINTS[row.name].request()
+                request = DECLARED[row.name].request()
                 body = row.request.encode_typed(request, "secret", b"validator")
                 form = SERVED[row.wire_name].request
                 expected = form.decode(row.request.encode(request, "secret"))

@@ -1,5 +1,5 @@
 """
-The parts of an agent that endpoints use: gossip pools, local services, events, tokens and certificates.
+The parts of an agent that methods use: gossip pools, local services, events, tokens and certificates.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """
-What a token permits. Every endpoint gets an authorizer, checks it before it acts, and filters its response by it.
+What a token permits. Every method gets an authorizer, checks it before it acts, and filters its response by it.
 
 The checks are those of Consul's rules, C{authorizer.require("write", "key", key)}; L{txconsul.acl.authorizer} has
 the list.

@@ -84,7 +84,7 @@ class BlockingQuery:
     __slots__ = (
         "_absent",
         "_context",
-        "_endpoint",
+        "_method",
         "_min_index",
         "_read_indexes",
         "_reading",
@@ -103,7 +103,7 @@ class BlockingQuery:
         server: ServerContext,
         views: Views,
         token_watches: TokenWatches,
-        endpoint: Read,
+        method: Read,
         request: ReadRequest,
         context: Context,
         present: ReadResult | Deferred[ReadResult],
@@ -117,7 +117,7 @@ class BlockingQuery:
         self._server = server
         self._views = views
         self._token_watches = token_watches
-        self._endpoint = endpoint
+        self._method = method
         self._request = request
         self._context = context
         self._min_index: int = options.min_query_index
@@ -132,12 +132,12 @@ class BlockingQuery:
             wait, server.timeouts.run, None, BlockingQuery._on_expiry, self
         )
         server.blocking += 1
-        if context is not ITSELF and endpoint.checks_token:
+        if context is not ITSELF and method.checks_token:
             token_watches.watch(context.token, self._on_timeout)
         if read_indexes is not None:
             read_indexes.watch(self._give_up)
         if isinstance(present, tuple):
-            self._absent = endpoint.absent is not None and endpoint.absent(present[1])
+            self._absent = method.absent is not None and method.absent(present[1])
             self._limit_wait(present[0])
             self._start_watch()
         else:
@@ -155,7 +155,7 @@ class BlockingQuery:
 
     def _start_watch(self) -> None:
         store = self._server.store
-        self._watch = store.watches.wait(self._endpoint.watch_keys(store, self._request), self._on_change)
+        self._watch = store.watches.wait(self._method.watch_keys(store, self._request), self._on_change)
 
     def _on_change(self) -> None:
         self._watch = None
@@ -220,8 +220,8 @@ class BlockingQuery:
         server = self._server
         force = force or server.store.tables is not self._tables  # it had no watch while it waited to read
         try:
-            authorizer = server.authorize(self._context, self._endpoint.checks_token)
-            result = self._views.read(self._endpoint, self._request, authorizer)
+            authorizer = server.authorize(self._context, self._method.checks_token)
+            result = self._views.read(self._method, self._request, authorizer)
             if not isinstance(result, tuple):
                 self._await_read(result, force)
             elif force or self._is_new(result):
@@ -253,7 +253,7 @@ class BlockingQuery:
 
     def _is_new(self, result: ReadResult) -> bool:
         index, value, _, _ = result
-        absent = self._endpoint.absent
+        absent = self._method.absent
         if absent is not None and absent(value):
             if self._absent:
                 self._min_index = max(self._min_index, index)

@@ -154,7 +154,7 @@ class Views:
         return len(self._views)
 
     def read(
-        self, endpoint: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None = None
+        self, method: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None = None
     ) -> ReadResult | Deferred[ReadResult]:
         """
         Run a read, or take its value from a view.
@@ -163,16 +163,16 @@ class Views:
         @return: the result; a Deferred for a long read.
         """
         store = self._store
-        if endpoint.of_peer and request.peer_name:
-            store, authorizer = endpoint.source(store, request), authorizer.for_imported()
-        if endpoint.view_index is not None and (index := endpoint.view_index(store, request)):
+        if method.of_peer and request.peer_name:
+            store, authorizer = method.source(store, request), authorizer.for_imported()
+        if method.view_index is not None and (index := method.view_index(store, request)):
             if index > 0:
-                return self._read_shared(endpoint, without_options(request), authorizer, index, run_steps)
+                return self._read_shared(method, without_options(request), authorizer, index, run_steps)
             if not authorizer.reads_catalog:
-                return self._read_filtered(endpoint, without_options(request), authorizer, run_steps)
+                return self._read_filtered(method, without_options(request), authorizer, run_steps)
         if not authorizer.reads_all:
             authorizer = authorizer.for_response()
-        outcome = endpoint.function(store, request, authorizer)
+        outcome = method.function(store, request, authorizer)
         if type(outcome) is GeneratorType:
             outcome = (run_steps or self._slices.result)(outcome)
             if type(outcome) is Deferred:
@@ -180,26 +180,26 @@ class Views:
         return outcome[0], outcome[1], None, authorizer.filtered and authorizer.reports_filtered
 
     def _read_shared(
-        self, endpoint: Read, request: ReadRequest, authorizer: Authorizer, index: int, run_steps: _RunSteps | None
+        self, method: Read, request: ReadRequest, authorizer: Authorizer, index: int, run_steps: _RunSteps | None
     ) -> ReadResult | Deferred[ReadResult]:
         """
         Take the view of the whole result, unless the token may not read all of it. If a read for other tokens fails, it
         is repeated with this one, which may not be allowed to see the error.
         """
         if request.options.filter and not authorizer.reads_catalog:  # the filter's time would tell about hidden rows
-            return self._read_filtered(endpoint, request, authorizer, run_steps)
+            return self._read_filtered(method, request, authorizer, run_steps)
         decision = authorizer.decision
-        view_key = (endpoint.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
+        view_key = (method.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
         view = self._views.get(view_key)
         if view is None:
-            if decision is not None and self._views.get(_filtered_key(endpoint, request, authorizer)):
-                return self._read_filtered(endpoint, request, authorizer, run_steps)
+            if decision is not None and self._views.get(_filtered_key(method, request, authorizer)):
+                return self._read_filtered(method, request, authorizer, run_steps)
             reader = authorizer
             if decision is not None:
                 reader = _RecordingAuthorizer(
                     default=authorizer.default, reads_catalog=authorizer.reads_catalog, token=authorizer
                 )
-            view = self._create_view(view_key, endpoint, request, reader, run_steps)
+            view = self._create_view(view_key, method, request, reader, run_steps)
             if view.waiters is None or view.key is not view_key:  # all of it is read with the token's permissions
                 return _result_of(view, view.index, authorizer)
         else:
@@ -207,12 +207,12 @@ class Views:
         if view.waiters is None:
             if decision is None or not view.needs or _grants(decision, view.needs):
                 return index, view.value, view, False
-            return self._read_filtered(endpoint, request, authorizer, run_steps)
+            return self._read_filtered(method, request, authorizer, run_steps)
 
         def on_read(view: View | None) -> ReadResult | Deferred[ReadResult]:
             if view is not None and (decision is None or _grants(decision, view.needs)):
                 return view.index, view.value, view, False
-            return self._read_filtered(endpoint, request, authorizer, self._slices.queue)  # many may continue now
+            return self._read_filtered(method, request, authorizer, self._slices.queue)  # many may continue now
 
         def on_failure(failure: Failure) -> None:
             if decision is None or not failure.check(TxconsulError):
@@ -221,24 +221,24 @@ class Views:
         return _wait_for(view).addErrback(on_failure).addCallback(on_read)
 
     def _read_filtered(
-        self, endpoint: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None
+        self, method: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None
     ) -> ReadResult | Deferred[ReadResult]:
         """Take the view for the tokens that have exactly these permissions."""
-        assert endpoint.view_index is not None
-        view_key = _filtered_key(endpoint, request, authorizer)
+        assert method.view_index is not None
+        view_key = _filtered_key(method, request, authorizer)
         view = self._views.get(view_key)
         if view is None:
-            view = self._create_view(view_key, endpoint, request, authorizer.for_response(), run_steps)
+            view = self._create_view(view_key, method, request, authorizer.for_response(), run_steps)
             index = view.index
         else:
             self._views.hits += 1
-            index = abs(endpoint.view_index(endpoint.source(self._store, request), request))
+            index = abs(method.view_index(method.source(self._store, request), request))
         return _result_of(view, index, authorizer)
 
     def _create_view(
         self,
         view_key: Hashable,
-        endpoint: Read,
+        method: Read,
         request: ReadRequest,
         authorizer: Authorizer,
         run_steps: _RunSteps | None,
@@ -249,15 +249,15 @@ class Views:
         @param view_key: not used if a L{_RecordingAuthorizer} denies something in the first slice. The view is then for
             its token's permissions.
         """
-        keys = endpoint.watch_keys(self._store, request)
-        if endpoint.order_keys is not None:
-            keys = (*keys, *endpoint.order_keys(request))
-        result = endpoint.function(endpoint.source(self._store, request), request, authorizer)
+        keys = method.watch_keys(self._store, request)
+        if method.order_keys is not None:
+            keys = (*keys, *method.order_keys(request))
+        result = method.function(method.source(self._store, request), request, authorizer)
         if type(result) is GeneratorType:
             result = (run_steps or self._slices.result)(result)
         if type(authorizer) is _RecordingAuthorizer:
             if authorizer.is_limited:
-                view_key = _filtered_key(endpoint, request, authorizer.token)
+                view_key = _filtered_key(method, request, authorizer.token)
             else:  # other tokens may wait for the rest of a long read, so that must be complete
                 authorizer.token = ALLOW_ALL
         view = View((), self._count_growth, self._views.budget)
@@ -323,11 +323,11 @@ class Views:
         return [freeing]
 
 
-def _filtered_key(endpoint: Read, request: ReadRequest, authorizer: Authorizer) -> Hashable:
+def _filtered_key(method: Read, request: ReadRequest, authorizer: Authorizer) -> Hashable:
     """The key of the view for the tokens that have exactly these permissions."""
     assert authorizer.decision is not None
     # A weak reference, so that the view does not keep the rules of a deleted token in memory.
-    return endpoint.name, request, ref(authorizer.decision)
+    return method.name, request, ref(authorizer.decision)
 
 
 def _wait_for(view: View) -> Deferred[View]:

@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import Endpoint
+from txconsul.door.method_registry import AnyMethod
 from txconsul.door.read_responses import T
 from txconsul.metrics.instruments import Sample
 from txconsul.records.query import ITSELF, Context
@@ -28,9 +28,9 @@ CALL = "rpc.server.call"
 class MeasuredDoor(Door):
     """A L{Door} that also measures its calls."""
 
-    def __init__(self, context: DoorContext, methods: dict[str, Endpoint]) -> None:
+    def __init__(self, context: DoorContext, methods: dict[str, AnyMethod]) -> None:
         super().__init__(context, methods)
-        self._kinds = {name: "write" if endpoint.writes else "read" for name, endpoint in methods.items()}
+        self._kinds = {name: "write" if method.writes else "read" for name, method in methods.items()}
         self._calls: dict[tuple[str, bool, bool, bool], Sample] = {}
         context.metrics.sample(CALL)
 

@@ -22,7 +22,7 @@ from txconsul.door.blocking_query import BlockingQuery, Unfinished
 from txconsul.door.cached_reads import Views
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.forwarding import Forwarding, not_relayed
-from txconsul.door.method_registry import Endpoint, Read, Rule, ServerMethod, Write, as_server
+from txconsul.door.method_registry import AnyMethod, Read, Rule, ServerMethod, Write, as_server
 from txconsul.door.overload.bounds import refuses_long_read
 from txconsul.door.read_responses import ReadResult, T
 from txconsul.door.request_metrics import RequestMetrics, with_timer
@@ -69,7 +69,7 @@ class Door:
     @ivar on_long_pause: called when a failed request begins one. L{leader_changed} ends it.
     """
 
-    def __init__(self, context: DoorContext, methods: dict[str, Endpoint]) -> None:
+    def __init__(self, context: DoorContext, methods: dict[str, AnyMethod]) -> None:
         self.context = context
         self._methods = methods = dict(methods)
         self._waiting: list[Deferred[None]] = []
@@ -98,9 +98,9 @@ class Door:
                 self._follower_reads = FollowerReads(server, indexes, self._evaluate, self._route, self._forwarding)
         self.token_watches = TokenWatches(context, self._watches)
         for name, timer in self._timers.items():
-            endpoint = methods[name]
-            if isinstance(endpoint, Read):
-                methods[name] = with_timer(endpoint, timer, self._seconds)
+            method = methods[name]
+            if isinstance(method, Read):
+                methods[name] = with_timer(method, timer, self._seconds)
 
     def call(self, method: str, request: object, context: Context, term: Term | None = None) -> Any:
         """
@@ -109,11 +109,11 @@ class Door:
         @param term: only for the write of a leader's duty.
         @return: for a read, a L{ReadResponse}; for others, their value; or a Deferred of it.
         """
-        endpoint = self._methods.get(method)
-        if endpoint is None:
+        declared = self._methods.get(method)
+        if declared is None:
             raise UnknownMethod(method)
         self.asked[method] += 1
-        return self._route(endpoint, request, context, None if term is None else Retry(0.0, 0.0, term=term))
+        return self._route(declared, request, context, None if term is None else Retry(0.0, 0.0, term=term))
 
     def watch(
         self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
@@ -130,12 +130,12 @@ class Door:
         keys: list[Key] = []
         server = as_server(self.context)
         for method, request in calls:
-            endpoint = self._methods[method]
+            declared = self._methods[method]
             call_keys: Iterable[Key] | None = None
-            if isinstance(endpoint, Read) and server is not None:
-                call_keys = endpoint.watch_keys(server.store, request)
-            elif isinstance(endpoint, ServerMethod) and endpoint.watch is not None:
-                call_keys = endpoint.watch(self.context, request)
+            if isinstance(declared, Read) and server is not None:
+                call_keys = declared.watch_keys(server.store, request)
+            elif isinstance(declared, ServerMethod) and declared.watch is not None:
+                call_keys = declared.watch(self.context, request)
             if call_keys is None:
                 return None
             keys.extend(call_keys)
@@ -177,22 +177,22 @@ class Door:
 
     # ---- routing ----
 
-    def _route(self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None) -> object:
+    def _route(self, method: AnyMethod, request: Any, context: Context, retry: Retry | None) -> object:
         """Run a request here, or forward it to the server that must run it."""
         if retry is not None and retry.term is not None:
             retry.term.check()
-        if endpoint.redirect is not None and self.context.status.is_server:
-            redirected = endpoint.redirect(request, self._server)
+        if method.redirect is not None and self.context.status.is_server:
+            redirected = method.redirect(request, self._server)
             if redirected is not request:  # it must not be forwarded as it came
                 request, context = redirected, not_relayed(context, context.token)
-        rule = endpoint.rule
+        rule = method.rule
         stale = rule is _READ and request.options.allow_stale
         if stale and request.options.max_stale_duration and type(context) is not Relayed:
-            return read_with_max_stale(self._route, self.context.clock, endpoint, request, context, retry)
-        if rule is _PRIMARY and endpoint.rule_of is not None and self.context.status.is_server:
-            rule = endpoint.rule_of(request, self._server)
+            return read_with_max_stale(self._route, self.context.clock, method, request, context, retry)
+        if rule is _PRIMARY and method.rule_of is not None and self.context.status.is_server:
+            rule = method.rule_of(request, self._server)
         # A redirect must see the datacenter that a client agent's request names.
-        if rule is _PRIMARY and (endpoint.redirect is None or self.context.status.is_server):
+        if rule is _PRIMARY and (method.redirect is None or self.context.status.is_server):
             if self.context.status.is_server:
                 self._server.check_shared_write()
             primary = self.context.primary
@@ -202,23 +202,23 @@ class Door:
         where = place(rule, request.datacenter, stale, self.context.status)
         if where is _HERE:
             try:
-                if isinstance(endpoint, Read):
-                    return self._read(endpoint, request, context, retry)
-                if isinstance(endpoint, Write):
-                    return self._writes.write(endpoint, request, context, retry)
+                if isinstance(method, Read):
+                    return self._read(method, request, context, retry)
+                if isinstance(method, Write):
+                    return self._writes.write(method, request, context, retry)
                 if rule is _READ:
-                    return self._read(endpoint, request, context, retry)
-                if endpoint.needs_lease and not self._server.consensus.has_lease():
-                    return self._read(endpoint, replace(request, options=QueryOptions()), context, retry)
-                return self._run_timed(endpoint, request, self.context.authorize(context, endpoint.checks_token))
+                    return self._read(method, request, context, retry)
+                if method.needs_lease and not self._server.consensus.has_lease():
+                    return self._read(method, replace(request, options=QueryOptions()), context, retry)
+                return self._run_timed(method, request, self.context.authorize(context, method.checks_token))
             except _NOT_YET:
-                return self._retry_when_ready(Failure(), endpoint, request, context, retry)
-        if self._follower_reads is not None and where is NextHop.LEADER and endpoint.reads_state:
-            return self._follower_reads.read(endpoint, request, context, retry)
-        return self._forwarding.forward(endpoint, request, context, retry, where)
+                return self._retry_when_ready(Failure(), method, request, context, retry)
+        if self._follower_reads is not None and where is NextHop.LEADER and method.reads_state:
+            return self._follower_reads.read(method, request, context, retry)
+        return self._forwarding.forward(method, request, context, retry, where)
 
     def _retry_when_ready(
-        self, failure: Failure, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None
+        self, failure: Failure, method: AnyMethod, request: Record, context: Context, retry: Retry | None
     ) -> object:
         """
         Route a request again when its token is resolved, or the state has caught up.
@@ -226,11 +226,11 @@ class Door:
         @param failure: one of L{_NOT_YET}.
         """
         if isinstance(failure.value, TokenUnresolved):
-            return failure.value.known.addCallback(lambda _: self._route(endpoint, request, context, retry))
-        return self._hold(endpoint, request, context, retry, failure)
+            return failure.value.known.addCallback(lambda _: self._route(method, request, context, retry))
+        return self._hold(method, request, context, retry, failure)
 
     def _hold(
-        self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, failure: Failure | None = None
+        self, method: AnyMethod, request: Record, context: Context, retry: Retry | None, failure: Failure | None = None
     ) -> object:
         """
         Hold a request until there is a leader, then route it again. It fails at the deadline.
@@ -264,7 +264,7 @@ class Door:
         def on_wake(_: object) -> object:
             if timer.active():
                 timer.cancel()
-            return self._route(endpoint, request, context, retry)
+            return self._route(method, request, context, retry)
 
         def on_cancel(reason: Failure) -> object:
             if timer.active():
@@ -294,9 +294,7 @@ class Door:
 
     # ---- reading ----
 
-    def _read(
-        self, endpoint: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None
-    ) -> object:
+    def _read(self, method: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None) -> object:
         """
         Read when the state here is as fresh as the request wants; forward the request if this server is no longer the
         leader.
@@ -313,27 +311,27 @@ class Door:
             else:
                 waiting.addCallback(self._record_duration, self.counts.consistent_reads, started)
                 waiting.addTimeout(self._server.hold_timeout, self._server.clock, _on_verify_timeout)
-                arguments = (endpoint, request, context, retry)
+                arguments = (method, request, context, retry)
                 return waiting.addCallbacks(self._read_after_verify, self._on_verify_failed, arguments, {}, arguments)
-        return self._evaluate(endpoint, request, context)
+        return self._evaluate(method, request, context)
 
     def _read_after_verify(
-        self, _: object, endpoint: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None
+        self, _: object, method: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None
     ) -> object:
         try:
-            return self._evaluate(endpoint, request, context)
+            return self._evaluate(method, request, context)
         except _NOT_YET:
-            return self._retry_when_ready(Failure(), endpoint, request, context, retry)
+            return self._retry_when_ready(Failure(), method, request, context, retry)
 
     def _on_verify_failed(
-        self, failure: Failure, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None
+        self, failure: Failure, method: AnyMethod, request: Record, context: Context, retry: Retry | None
     ) -> object:
         """Leadership could not be verified: hold the read, since another server may be the leader."""
         failure.trap(NoLeader)
-        return self._hold(endpoint, request, context, retry, failure)
+        return self._hold(method, request, context, retry, failure)
 
     def _evaluate(
-        self, endpoint: Read | ServerMethod, request: Any, context: Context, indexes: ReadIndexWaiter | None = None
+        self, method: Read | ServerMethod, request: Any, context: Context, indexes: ReadIndexWaiter | None = None
     ) -> object:
         """
         Authorize and run a read. It becomes a blocking query if its index is not new.
@@ -341,65 +339,63 @@ class Door:
         @param indexes: if a follower serves a read that must not be stale.
         """
         server = self._server
-        authorizer = server.authorize(context, endpoint.checks_token)
-        if not isinstance(endpoint, Read):
-            if endpoint.waits_for is None or not request.options.min_query_index:
-                return self._run_timed(endpoint, request, authorizer)
-            endpoint = endpoint.as_read(server)
+        authorizer = server.authorize(context, method.checks_token)
+        if not isinstance(method, Read):
+            if method.waits_for is None or not request.options.min_query_index:
+                return self._run_timed(method, request, authorizer)
+            method = method.as_read(server)
         work = self._forwarded_slices.result if type(context) is Relayed else None
-        outcome: Any = self.views.read(endpoint, request, authorizer, work)
+        outcome: Any = self.views.read(method, request, authorizer, work)
         if type(outcome) is Deferred:
-            outcome.addCallback(self._count_query, endpoint, request)
+            outcome.addCallback(self._count_query, method, request)
             if request.options.min_query_index > 0 and not server.closing:
-                return self._block(endpoint, request, context, outcome, indexes)
+                return self._block(method, request, context, outcome, indexes)
             slices = server.slices if work is None else self._forwarded_slices
-            if refuses_long_read(server, endpoint, request, context, authorizer, slices):
+            if refuses_long_read(server, method, request, context, authorizer, slices):
                 outcome.addErrback(lambda _: None).cancel()
                 raise RetryElsewhere()
             return outcome.addCallback(lambda result: server.read_response(*result))
         index, value, view, hidden = outcome
-        if endpoint.counted_as:
-            self._queries[endpoint.counted_as].count(request, value)
+        if method.counted_as:
+            self._queries[method.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
-            return self._block(endpoint, request, context, outcome, indexes)
+            return self._block(method, request, context, outcome, indexes)
         return server.read_response(index, value, view, hidden)
 
     def _block(
         self,
-        endpoint: Read,
+        method: Read,
         request: ReadRequest,
         context: Context,
         present: ReadResult | Deferred[ReadResult],
         indexes: ReadIndexWaiter | None,
     ) -> object:
         """Start a blocking query. A consistent one is routed again if this server loses its leadership."""
-        query = BlockingQuery(
-            self._server, self.views, self.token_watches, endpoint, request, context, present, indexes
-        )
+        query = BlockingQuery(self._server, self.views, self.token_watches, method, request, context, present, indexes)
         if indexes is None and request.options.require_consistent:
-            return query.done.addCallback(self._route_unfinished, self._methods[endpoint.name], context)
+            return query.done.addCallback(self._route_unfinished, self._methods[method.name], context)
         return query.done
 
-    def _route_unfinished(self, response: object, endpoint: Endpoint, context: Context) -> object:
-        return self._route(endpoint, response.request, context, None) if type(response) is Unfinished else response
+    def _route_unfinished(self, response: object, method: AnyMethod, context: Context) -> object:
+        return self._route(method, response.request, context, None) if type(response) is Unfinished else response
 
     def _read_state(self, method: str, request: Any, authorizer: Authorizer) -> ReadResult | Deferred[ReadResult]:
-        endpoint = self._methods[method]
-        assert isinstance(endpoint, Read)
-        return self.views.read(endpoint, request, authorizer)
+        declared = self._methods[method]
+        assert isinstance(declared, Read)
+        return self.views.read(declared, request, authorizer)
 
-    def _count_query(self, result: ReadResult, endpoint: Read, request: Any) -> ReadResult:
-        if endpoint.counted_as:
-            self._queries[endpoint.counted_as].count(request, result[1])
+    def _count_query(self, result: ReadResult, method: Read, request: Any) -> ReadResult:
+        if method.counted_as:
+            self._queries[method.counted_as].count(request, result[1])
         return result
 
-    def _run_timed(self, endpoint: ServerMethod, request: Record, authorizer: Authorizer) -> object:
+    def _run_timed(self, method: ServerMethod, request: Record, authorizer: Authorizer) -> object:
         """Run a server method, and measure it if it has a timer."""
-        timer = self._timers.get(endpoint.name)
+        timer = self._timers.get(method.name)
         if timer is None:
-            return endpoint.function(self.context, request, authorizer)
+            return method.function(self.context, request, authorizer)
         started = self._seconds()
-        response = endpoint.function(self.context, request, authorizer)
+        response = method.function(self.context, request, authorizer)
         if type(response) is Deferred:
             return response.addCallback(self._record_duration, timer, started)
         return self._record_duration(response, timer, started)

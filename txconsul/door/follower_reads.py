@@ -16,7 +16,7 @@ from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.blocking_query import Unfinished
 from txconsul.door.door_context import NextHop
 from txconsul.door.forwarding import Forwarding, not_relayed
-from txconsul.door.method_registry import Endpoint, Read, ServerMethod
+from txconsul.door.method_registry import AnyMethod, Read, ServerMethod
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.request_routing import place
 from txconsul.door.retries import Retry
@@ -26,7 +26,7 @@ from txconsul.records.query import Context, ReadRequest
 
 #: The door's methods that authorize and run a read, and that route a request.
 Evaluate = Callable[[Read | ServerMethod, ReadRequest, Context, ReadIndexWaiter], object]
-Route = Callable[[Endpoint, ReadRequest, Context, Retry | None], object]
+Route = Callable[[AnyMethod, ReadRequest, Context, Retry | None], object]
 
 _Call = tuple[Read | ServerMethod, ReadRequest, Context, Retry | None]
 
@@ -43,11 +43,9 @@ class FollowerReads:
         self._route = route
         self._forwarding = forwarding
 
-    def read(
-        self, endpoint: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None
-    ) -> object:
+    def read(self, method: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None) -> object:
         """Serve or forward a read that needs only the replicated state."""
-        call = endpoint, request, context, retry
+        call = method, request, context, retry
         waiting = self._indexes.wait(request.options.require_consistent) if self._server.status.caught_up else None
         return self._forward(*call) if waiting is None else waiting.addCallback(self._on_index, call)
 
@@ -68,12 +66,12 @@ class FollowerReads:
         if type(response) is ReadResponse:  # it is as fresh as the leader's
             return replace(response, last_contact=0.0, known_leader=True)
         if type(response) is Unfinished:  # it must not be forwarded as it came
-            endpoint, _, context, _ = call
-            return self._forward(endpoint, response.request, not_relayed(context, context.token), None)
+            method, _, context, _ = call
+            return self._forward(method, response.request, not_relayed(context, context.token), None)
         return response
 
-    def _forward(self, endpoint: Endpoint, request: ReadRequest, context: Context, retry: Retry | None) -> object:
-        where = place(endpoint.rule, request.datacenter, False, self._server.status)
+    def _forward(self, method: AnyMethod, request: ReadRequest, context: Context, retry: Retry | None) -> object:
+        where = place(method.rule, request.datacenter, False, self._server.status)
         if where is NextHop.HERE:  # this server was elected meanwhile
-            return self._route(endpoint, request, context, retry)
-        return self._forwarding.forward(endpoint, request, context, retry, where)
+            return self._route(method, request, context, retry)
+        return self._forwarding.forward(method, request, context, retry, where)

@@ -10,7 +10,7 @@ from twisted.internet.defer import maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
-from txconsul.door.method_registry import Endpoint, Read, as_server
+from txconsul.door.method_registry import AnyMethod, Read, as_server
 from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
 from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, PermissionDenied, TxconsulError
 from txconsul.records.base import Record
@@ -35,53 +35,51 @@ class Forwarding:
         self._hold = hold
         self._seconds = agent.clock.seconds
 
-    def forward(
-        self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None, where: NextHop
-    ) -> object:
+    def forward(self, method: AnyMethod, request: Any, context: Context, retry: Retry | None, where: NextHop) -> object:
         """Forward a request. The caller gets the response as if the method had run here."""
         forwarder = self._agent.forwarder
         if forwarder is None:
             if where is _DATACENTER:
                 raise NoPathToDatacenter()
-            return self._hold(endpoint, request, context, retry, None)
+            return self._hold(method, request, context, retry, None)
         if where is _NOWHERE:
-            return self._hold(endpoint, request, context, retry, None)
+            return self._hold(method, request, context, retry, None)
         if where is _DATACENTER and context.token and not self._agent.status.caught_up:
             # it is not known yet whether the token exists only here
-            return self._hold(endpoint, request, context, retry, None)
-        if where is _DATACENTER and (token := self._token_elsewhere(endpoint, context.token)) != context.token:
+            return self._hold(method, request, context, retry, None)
+        if where is _DATACENTER and (token := self._token_elsewhere(method, context.token)) != context.token:
             context = not_relayed(context, token)
             if getattr(request, "token", ""):
                 request = replace(request, token="")
             if not token:
-                anonymous = maybeDeferred(self.forward, endpoint, request, context, retry, where)
+                anonymous = maybeDeferred(self.forward, method, request, context, retry, where)
                 return anonymous.addErrback(self._name_local_token)
-        after = self._after_primary(endpoint, request) if where is _DATACENTER else None
+        after = self._after_primary(method, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
             context = not_relayed(context, context.token)
-        is_query = type(endpoint) is Read and (request.options.min_query_index or context.source in WATCHING_SOURCES)
+        is_query = type(method) is Read and (request.options.min_query_index or context.source in WATCHING_SOURCES)
         if is_query and self._agent.query_forwarder is not None:
             forwarder = self._agent.query_forwarder
         started = self._seconds()
         try:
-            response = forwarder.send(where, endpoint.name, request, context)
+            response = forwarder.send(where, method.name, request, context)
         except TxconsulError as error:
-            held = self._on_forward_failed(Failure(error), endpoint, request, context, retry, where, started)
+            held = self._on_forward_failed(Failure(error), method, request, context, retry, where, started)
             if not isinstance(held, Failure):
                 return held
             del held  # the traceback refers to this frame
             raise
         if after is not None:
             response.addCallback(after, request, context.token)
-        return response.addErrback(self._on_forward_failed, endpoint, request, context, retry, where, started)
+        return response.addErrback(self._on_forward_failed, method, request, context, retry, where, started)
 
-    def _after_primary(self, endpoint: Endpoint, request: Any) -> Callable[[Any, Any, str], object] | None:
+    def _after_primary(self, method: AnyMethod, request: Any) -> Callable[[Any, Any, str], object] | None:
         server = as_server(self._agent)
         if server is None or request.datacenter != server.primary:
             return None
-        return server.after_primary.get(endpoint.name)
+        return server.after_primary.get(method.name)
 
-    def _token_elsewhere(self, endpoint: Endpoint, secret: str) -> str:
+    def _token_elsewhere(self, method: AnyMethod, secret: str) -> str:
         """
         The token for a request to another datacenter, which would refuse a local one. Such a request is anonymous,
         unless it has the DNS token of a secured agent. No method for ACLs gets the substitute, which it could show.
@@ -90,7 +88,7 @@ class Forwarding:
         token = None if server is None else server.store.tables.acl.tokens.rows.get(secret)
         if server is None or token is None or not token.local:
             return secret
-        if server.secure is None or endpoint.name.startswith("ACL."):
+        if server.secure is None or method.name.startswith("ACL."):
             return ""
         return server.secure.global_token_for(token)
 
@@ -106,7 +104,7 @@ class Forwarding:
     def _on_forward_failed(
         self,
         failure: Failure,
-        endpoint: Endpoint,
+        method: AnyMethod,
         request: Record,
         context: Context,
         retry: Retry | None,
@@ -117,10 +115,10 @@ class Forwarding:
         server = self._agent
         if isinstance(failure.value, NoKnownServers) and server.clock.seconds() < server.searching_until:
             retry = retry or Retry(server.searching_until, server.hold_timeout)
-            return self._hold(endpoint, request, context, retry, failure)
+            return self._hold(method, request, context, retry, failure)
         options = getattr(request, "options", None)
         if not isinstance(failure.value, TxconsulError) or not may_repeat(
-            failure.value, where, is_read(endpoint, request)
+            failure.value, where, is_read(method, request)
         ):
             return server.on_forwarded_error(failure, context)
         longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
@@ -130,7 +128,7 @@ class Forwarding:
             retry = Retry(since + server.hold_timeout, server.hold_timeout, includes_wait=True)
         if context.source == CACHE_SOURCE and options is not None:  # it may have missed a restore, so it must not wait
             request = replace(request, options=replace(options, min_query_index=0))
-        return self._hold(endpoint, request, context, retry, failure)
+        return self._hold(method, request, context, retry, failure)
 
 
 def not_relayed(context: Context, token: str) -> Context:

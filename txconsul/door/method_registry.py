@@ -229,7 +229,7 @@ class Declaration(Generic[Declared]):
         if self.name in METHODS:
             raise ValueError(f"two methods are named {self.name}")
         called = _returning_deferred(function) if iscoroutinefunction(function) else function
-        METHODS[self.name] = cast("Endpoint", replace(self, function=called))
+        METHODS[self.name] = cast("AnyMethod", replace(self, function=called))
         function.name = self.name
         return cast("WriteMethod[Declared, NoReturn, NoReturn]", function)
 
@@ -255,7 +255,7 @@ class Read(Declaration[Query]):
     @ivar order_keys: C{request -> keys}: what changes only the order of a cached value. Blocking queries do not wait
         for it.
     @ivar counted_as: C{catalog} or C{health}: requests are also counted by the name of the service.
-    @ivar rule: L{Rule.AGENT} for what only other endpoints of the same server read.
+    @ivar rule: L{Rule.AGENT} for what only other methods of the same server read.
     @ivar of_peer: the request's C{peer_name} names the cluster peer whose imported services are read.
     """
 
@@ -394,16 +394,16 @@ class ServerMethod(Declaration[Declared]):
         return self.rule is Rule.WRITE if self.changes is None else self.changes
 
 
-Endpoint = Read | Write | ServerMethod
+AnyMethod = Read | Write | ServerMethod
 
 #: Every method by its name.
-METHODS: dict[str, Endpoint] = {}
+METHODS: dict[str, AnyMethod] = {}
 
 #: The decorators that declare methods.
 read, write, server = Read, Write, ServerMethod
 
 
-def disable_feature(methods: dict[str, Endpoint], feature: str, error: type[TxconsulError]) -> dict[str, Endpoint]:
+def disable_feature(methods: dict[str, AnyMethod], feature: str, error: type[TxconsulError]) -> dict[str, AnyMethod]:
     """Copy a table of methods, and make those of a disabled feature raise an error."""
 
     def refuse(server: object, request: object, authorizer: Authorizer) -> NoReturn:

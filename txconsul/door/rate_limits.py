@@ -33,7 +33,7 @@ from txconsul.records.query import ITSELF, FromAddress
 if TYPE_CHECKING:
     from txconsul.door.dispatcher import Door
     from txconsul.door.door_context import DoorContext
-    from txconsul.door.method_registry import Endpoint
+    from txconsul.door.method_registry import AnyMethod
     from txconsul.metrics.metrics import Metrics
     from txconsul.records.query import Context
 
@@ -83,7 +83,7 @@ class ClientRateLimit:
 
     enforced = True
 
-    def __init__(self, methods: Mapping[str, Endpoint], seconds: Callable[[], float], metrics: Metrics) -> None:
+    def __init__(self, methods: Mapping[str, AnyMethod], seconds: Callable[[], float], metrics: Metrics) -> None:
         self._agent_methods = frozenset(name for name, method in methods.items() if method.rule is Rule.AGENT)
         self._seconds = seconds
         self._exceeded = metrics.counter("client.rpc.exceeded")
@@ -130,7 +130,7 @@ class ServerRateLimits:
 
     def __init__(
         self,
-        methods: Mapping[str, Endpoint],
+        methods: Mapping[str, AnyMethod],
         is_leader: Callable[[], bool],
         seconds: Callable[[], float],
         metrics: Metrics,
@@ -197,7 +197,7 @@ class ServerRateLimits:
         return RetryLater() if self.kinds[method] is WRITE and self._is_leader() else RetryElsewhere()
 
 
-def kinds_of(methods: Mapping[str, Endpoint]) -> dict[str, str]:
+def kinds_of(methods: Mapping[str, AnyMethod]) -> dict[str, str]:
     """L{READ} or L{WRITE} for each method that servers limit."""
     limited = [(name, one) for name, one in methods.items() if one.rule is not Rule.AGENT and one.group.rate_limited]
     return {name: WRITE if one.writes else READ for name, one in limited} | {SUBSCRIBE: READ, DATAPLANE_BOOTSTRAP: READ}

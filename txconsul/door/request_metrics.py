@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from txconsul.door.authorizer import Authorizer
     from txconsul.door.long_reads import Rows
-    from txconsul.door.method_registry import Endpoint, Read
+    from txconsul.door.method_registry import AnyMethod, Read
     from txconsul.records.catalog.requests import ServiceSpecificRequest
     from txconsul.state.store import Store
 
@@ -74,7 +74,7 @@ class RequestMetrics:
     @ivar queries: reads of services, by what L{Read<txconsul.door.method_registry.Read>} names in C{counted_as}.
     """
 
-    def __init__(self, metrics: Metrics, methods: Mapping[str, Endpoint]) -> None:
+    def __init__(self, metrics: Metrics, methods: Mapping[str, AnyMethod]) -> None:
         self.asked: dict[str, int] = dict.fromkeys(methods, 0)
         self.timers: dict[str, Sample] = {
             name: metrics.sample(method.timer) for name, method in methods.items() if method.timer

@@ -23,7 +23,7 @@ from twisted.python.failure import Failure
 from txconsul.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
 from txconsul.door.door_context import NextHop
-from txconsul.door.method_registry import Endpoint, Read, ServerMethod
+from txconsul.door.method_registry import AnyMethod, Read, ServerMethod
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import (
     CallLost,
@@ -54,9 +54,9 @@ _NOT_CARRIED_OUT = (NoLeader, ServerUnreachable, LeaderNotTracked)
 _IDEMPOTENT = frozenset({"Health.ShareChecks", "Session.Renew"})
 
 #: Routes a request again. Returns the response, or a Deferred of it.
-RouteAgain = Callable[["Endpoint", Record, "Context", "Retry | None"], object]
+RouteAgain = Callable[["AnyMethod", Record, "Context", "Retry | None"], object]
 #: Holds a request until there is a leader, or after a failure for a pause, and then routes it again.
-Hold = Callable[["Endpoint", Record, "Context", "Retry | None", "Failure | None"], object]
+Hold = Callable[["AnyMethod", Record, "Context", "Retry | None", "Failure | None"], object]
 
 
 class Retry:
@@ -93,11 +93,11 @@ class Retry:
         return self._backoff.pause(self._failures, rng)
 
 
-def is_read(endpoint: Endpoint, request: Record) -> bool:
+def is_read(method: AnyMethod, request: Record) -> bool:
     """Whether it does no harm if a request is carried out twice."""
-    if isinstance(endpoint, ServerMethod):
-        return endpoint.name in _IDEMPOTENT or (hasattr(request, "options") and not endpoint.writes)
-    return isinstance(endpoint, Read)
+    if isinstance(method, ServerMethod):
+        return method.name in _IDEMPOTENT or (hasattr(request, "options") and not method.writes)
+    return isinstance(method, Read)
 
 
 def may_repeat(error: Exception, where: NextHop, reads: bool) -> bool:
@@ -130,7 +130,7 @@ def blocking_seconds(options: QueryOptions | None, default: float, longest: floa
 
 
 def read_with_max_stale(
-    route: RouteAgain, clock: IReactorTime, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None
+    route: RouteAgain, clock: IReactorTime, method: AnyMethod, request: Any, context: Context, retry: Retry | None
 ) -> object:
     """Read from any server; if the response is older than the request allows, read from the leader."""
     max_stale = request.options.max_stale_duration / SECOND
@@ -139,16 +139,16 @@ def read_with_max_stale(
     def check_age(response: object) -> object:
         if type(response) is not ReadResponse or response.last_contact <= max_stale:
             return response
-        if endpoint.group.max_stale:
-            reread = route(endpoint, replace(request, options=replace(options, allow_stale=False)), context, None)
+        if method.group.max_stale:
+            reread = route(method, replace(request, options=replace(options, allow_stale=False)), context, None)
             return reread.addCallback(_from_leader) if type(reread) is Deferred else _from_leader(reread)
         if not response.known_leader:
             return response
         at_once = replace(request, options=replace(options, allow_stale=False, min_query_index=0))
-        asking = maybeDeferred(route, endpoint, at_once, context, None).addTimeout(LEADER_SECONDS, clock)
+        asking = maybeDeferred(route, method, at_once, context, None).addTimeout(LEADER_SECONDS, clock)
         return asking.addCallback(_from_leader).addErrback(_use_old, response)
 
-    response = route(endpoint, replace(request, options=options), context, retry)
+    response = route(method, replace(request, options=options), context, retry)
     return response.addCallback(check_age) if type(response) is Deferred else check_age(response)
 
 

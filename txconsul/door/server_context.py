@@ -1,5 +1,5 @@
 """
-What the door and the endpoints need of a server, beyond what every agent has.
+What the door and the methods need of a server, beyond what every agent has.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 
 class RaftAccess(Protocol):
-    """What endpoints use of Raft; L{txconsul.consensus.Consensus} implements it."""
+    """What methods use of Raft; L{txconsul.consensus.Consensus} implements it."""
 
     group_id: str
 

@@ -50,13 +50,13 @@ class Writes:
         self.seconds = server.clock.seconds
         self.pending_bytes = 0
 
-    def write(self, endpoint: Write, request: Record, context: Context, retry: Retry | None) -> object:
+    def write(self, method: Write, request: Record, context: Context, retry: Retry | None) -> object:
         """Authorize and commit a write. Returns its reply, or a Deferred of it."""
         server = self.server
         started = self.seconds()
-        authorizer = server.authorize(context, endpoint.checks_token)
-        prepared = endpoint.function(server.store, request, authorizer, server.leader)
-        write = _Write(self, endpoint, request, context, retry, authorizer, started)
+        authorizer = server.authorize(context, method.checks_token)
+        prepared = method.function(server.store, request, authorizer, server.leader)
+        write = _Write(self, method, request, context, retry, authorizer, started)
         if type(prepared) is GeneratorType:
             prepared = self.slicer_for(context).result(prepared, final_pause=False)  # the last step authorizes it
             if type(prepared) is Deferred:
@@ -78,7 +78,7 @@ class _Write(msgspec.Struct, eq=False):
     """
 
     writes: Writes
-    endpoint: Write
+    method: Write
     request: Record
     context: Context
     retry: Retry | None
@@ -91,22 +91,22 @@ class _Write(msgspec.Struct, eq=False):
     rest: Deferred[object] | None = None
 
     def commit(self, prepared: Record | NoCommit) -> object:
-        """Propose what the endpoint has prepared. Returns the reply, or a Deferred of it."""
+        """Propose what the method has prepared. Returns the reply, or a Deferred of it."""
         if type(prepared) is NoCommit:
             return prepared.value
-        server, endpoint = self.writes.server, self.endpoint
+        server, method = self.writes.server, self.method
         if self.retry is not None and self.retry.term is not None:
             self.retry.term.check()  # the preparation may have taken several turns
         # A follower that runs Consul would crash. JSON's decoder has checked other requests.
         if isinstance(self.context, FromAgent):
             check_integers_and_times(prepared)
-        data = encode_command(endpoint.command, prepared)
+        data = encode_command(method.command, prepared)
         self.size = len(data) + bounds.WRITE_OVERHEAD_BYTES
         if (excess := self.writes.pending_bytes - bounds.WRITE_BYTES_MAX) > 0 and not (
             self.retry and self.retry.has_begun
         ):
-            bounds.check_write(server, endpoint, prepared, self.context, self.authorizer, self.size, excess)
-        if endpoint.before is not None and (commands := endpoint.before(server.store, prepared)):
+            bounds.check_write(server, method, prepared, self.context, self.authorizer, self.size, excess)
+        if method.before is not None and (commands := method.before(server.store, prepared)):
             return self._propose_first(commands)
         self.writes.pending_bytes += self.size
         if type(prepared) in RECORDED and server.token_resolver is not None:
@@ -119,24 +119,24 @@ class _Write(msgspec.Struct, eq=False):
 
     def callback(self, result: object) -> None:
         """The command was applied."""
-        writes, endpoint = self.writes, self.endpoint
+        writes, method = self.writes, self.method
         writes.pending_bytes -= self.size
         if self.pending is not None:
             writes.server.leader.pending.remove(self.pending)
-        if endpoint.timer:
-            writes.timers[endpoint.name].add((writes.seconds() - self.started) * 1000)
-        if endpoint.follow_up is not None and (following := endpoint.follow_up(writes.server, self.command)):
+        if method.timer:
+            writes.timers[method.name].add((writes.seconds() - self.started) * 1000)
+        if method.follow_up is not None and (following := method.follow_up(writes.server, self.command)):
             following.addCallbacks(lambda _: self._make_reply(result), self._reply)
         else:
             self._make_reply(result)
 
     def _make_reply(self, result: object) -> None:
-        writes, endpoint = self.writes, self.endpoint
+        writes, method = self.writes, self.method
         try:
-            if endpoint.after is not None:
-                result = endpoint.after(self.command, result, writes.server.leader)
-            if endpoint.visible is not None and self.done is not None:
-                result = writes.slicer_for(self.context).result(endpoint.visible(result, self.authorizer))
+            if method.after is not None:
+                result = method.after(self.command, result, writes.server.leader)
+            if method.visible is not None and self.done is not None:
+                result = writes.slicer_for(self.context).result(method.visible(result, self.authorizer))
         except Exception:
             result = fail()
         if type(result) is Deferred:
@@ -149,8 +149,8 @@ class _Write(msgspec.Struct, eq=False):
         self.writes.pending_bytes -= self.size
         if self.pending is not None:
             self.writes.server.leader.pending.remove(self.pending)
-        if self.endpoint.undecided is not None and isinstance(error, NoSpaceAtOthers):
-            self.endpoint.undecided(self.command, self.writes.server.leader)
+        if self.method.undecided is not None and isinstance(error, NoSpaceAtOthers):
+            self.method.undecided(self.command, self.writes.server.leader)
         if self.done is not None:
             self._reply_after(fail(error))
 
@@ -184,11 +184,11 @@ class _Write(msgspec.Struct, eq=False):
         term = None if self.retry is None else self.retry.term
         seconds = self.writes.server.hold_timeout if term is None else 0.0
         retry = Retry(self.writes.seconds() + seconds, seconds, has_begun=True, term=term)
-        return self.writes.route(self.endpoint, self.request, self.context, retry)
+        return self.writes.route(self.method, self.request, self.context, retry)
 
     def _on_failure(self, failure: Failure) -> object:
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
-            return self.writes.hold(self.endpoint, self.request, self.context, self.retry, failure)
-        if self.endpoint.refusal and isinstance(failure.value, RequestRefused):
-            raise InvalidRequest(f"{self.endpoint.refusal}: {failure.value}")
+            return self.writes.hold(self.method, self.request, self.context, self.retry, failure)
+        if self.method.refusal and isinstance(failure.value, RequestRefused):
+            raise InvalidRequest(f"{self.method.refusal}: {failure.value}")
         return failure

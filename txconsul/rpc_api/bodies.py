@@ -62,9 +62,9 @@ class RequestForm:
     The encoding of requests of one record type. Unknown keys are ignored, and missing ones are zero.
 
     @ivar record: the type of the body. If it has C{options} and a C{token}, they are encoded among its fields.
-    @param outward: C{request -> body's record}, if that is another type than the endpoint's; C{inward}: the opposite
+    @param outward: C{request -> body's record}, if that is another type than the method's; C{inward}: the opposite
         conversion.
-    @param typed: the endpoint's type, if typed bodies need no such conversion. Without it, converted requests are
+    @param typed: the method's type, if typed bodies need no such conversion. Without it, converted requests are
         never typed.
     """
 
@@ -170,7 +170,7 @@ class RequestForm:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             secret, validator, request = self._decode_leniently(body[1:])
         token = secret.decode("utf-8", "surrogateescape")
-        if self._has_token:  # some endpoints read it there, and Consul's format has only this one
+        if self._has_token:  # some methods read it there, and Consul's format has only this one
             request = msgspec.structs.replace(request, token=token)
         return request, token, validator
 
@@ -200,11 +200,11 @@ class ReplyForm(Protocol):
     """The encoding of a method's replies."""
 
     def encode(self, response: Any, request: Record) -> Body:
-        """Encode an endpoint's response. A long body is returned in pieces."""
+        """Encode a method's response. A long body is returned in pieces."""
 
     def decode(self, body: bytes, request: Record) -> Any:
         """
-        Decode a body to the endpoint's response.
+        Decode a body to the method's response.
 
         @raise BadMessage: the body does not have this form.
         """
@@ -222,7 +222,7 @@ class EmptyReply:
     """
     A reply without data.
 
-    @param value: the endpoint's response for it.
+    @param value: the method's response for it.
     """
 
     def __init__(self, value: object = None) -> None:
@@ -237,7 +237,7 @@ class EmptyReply:
         return self._value
 
 
-#: Converts a value between its form in the endpoint and on the wire. The second argument is the request.
+#: Converts a value between its form in the method and on the wire. The second argument is the request.
 ConvertValue = Callable[[Any, Any], object]
 
 
@@ -247,7 +247,7 @@ class ValueReply:
 
     @param outward: C{(value, request) -> plain values}.
     @param inward: C{(plain value, request) -> value}, strings as bytes; it raises L{BadMessage}.
-    @param is_read: the endpoint returns the value in a L{ReadResponse}.
+    @param is_read: the method returns the value in a L{ReadResponse}.
     """
 
     def __init__(self, outward: ConvertValue, inward: ConvertValue, is_read: bool = False) -> None:
@@ -369,7 +369,7 @@ class IndexedReply:
 
     @param field: the value's key.
     @ivar shape: of the value on the wire.
-    @param outward: converts the endpoint's value to that shape.
+    @param outward: converts the method's value to that shape.
     @param inward: the opposite conversion.
     @param constants: other fields, with constant values.
     @param by_items: both values are lists, or both are maps, and C{inward} can convert their items in several parts.

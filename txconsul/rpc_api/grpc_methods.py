@@ -59,7 +59,7 @@ Consumers: 1 Peers *
 
 class _Row(NamedTuple):
     """
-    The endpoint for one gRPC method.
+    The method that serves one gRPC call.
 
     @ivar write: encodes the response.
     """

@@ -18,7 +18,7 @@ from txconsul.door.method_registry import Reply, RowReply, Rows
 from txconsul.door.rate_limits import kinds_of
 from txconsul.methods import peering, txn, ui
 from txconsul.methods.acl import queries
-from txconsul.methods.all_methods import METHODS as ENDPOINTS
+from txconsul.methods.all_methods import METHODS as DECLARED
 from txconsul.methods.catalog import coordinates
 from txconsul.methods.catalog import reads as catalog
 from txconsul.methods.kv import keys, sessions
@@ -48,7 +48,7 @@ class RPCMethod:
     """
     The name and the encoding of one RPC method.
 
-    @ivar name: the name of the endpoint's method.
+    @ivar name: the name of the method.
     @ivar wire_name: the name in Consul's protocol.
     @ivar served: whether this server accepts calls with this name. If not, another method does, and this one is only
         for calls to other servers.
@@ -63,7 +63,7 @@ class RPCMethod:
     def __post_init__(self) -> None:
         """Refuse a read that would lose its index on the way to a client agent."""
         reply = self.reply
-        if isinstance(ENDPOINTS.get(self.name), method_registry.Read) and (
+        if isinstance(DECLARED.get(self.name), method_registry.Read) and (
             not reply.has_metadata if isinstance(reply, RecordReply) else reply in _VALUES.values()
         ):
             raise TypeError(f"the reply of {self.name} needs a record with index, known_leader and last_contact")
@@ -93,12 +93,12 @@ def _row(
     *,
     served: bool = True,
 ) -> RPCMethod:
-    request = request or _request_form(ENDPOINTS[method.name].request)
+    request = request or _request_form(DECLARED[method.name].request)
     return RPCMethod(method.name, request, reply, wire or method.name, served)
 
 
 def _rows_from_declarations() -> Iterator[RPCMethod]:
-    for method in ENDPOINTS.values():
+    for method in DECLARED.values():
         if method.reply is not None:
             yield RPCMethod(method.name, _request_form(method.request), _reply_form(method.reply), method.name)
 
@@ -174,7 +174,7 @@ SERVED = _by_wire(METHODS)
 #: How each of the door's methods is called on other servers.
 CALLED = _by_name(METHODS)
 #: What C{ExcludeEndpoints} of a C{rate-limit} entry can name: also the methods that a server gets only by HTTP or gRPC.
-METHOD_NAMES = frozenset({*SERVED, *kinds_of(ENDPOINTS)})
+METHOD_NAMES = frozenset({*SERVED, *kinds_of(DECLARED)})
 #: What is served only to agents that have no certificate yet.
 WITHOUT_CERTIFICATE = _by_wire(
     [_row(ca.sign_agent_certificate, RecordReply(SignedResponse), RequestForm(CASignRequest))]

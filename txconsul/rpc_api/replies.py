@@ -379,7 +379,7 @@ USAGE = IndexedReply("Usage", _map_of(Shape(Kind.RECORD, ServiceUsage, False)), 
 
 
 class TxnRead:
-    """The encoding of the reply to a read-only transaction. The endpoint's value is C{(response, whether it ran)}."""
+    """The encoding of the reply to a read-only transaction. The method's value is C{(response, whether it ran)}."""
 
     _whole = RecordReply(TxnReadResponse)
 
@@ -399,6 +399,6 @@ class TxnRead:
         return self._result((yield from self._whole.decode_in_steps(body)))
 
     def _result(self, result: ReadResponse) -> ReadResponse:
-        """Convert a decoded reply to the endpoint's result. An index of 0 means that the transaction did not run."""
+        """Convert a decoded reply to the method's result. An index of 0 means that the transaction did not run."""
         response = TxnResponse(errors=result.value.errors, results=result.value.results)
         return replace(result, index=result.index or 1, value=(response, result.index > 0))

@@ -113,7 +113,7 @@ def _changes(form: IndexedReply, value: object, manifest: bytes, validator: byte
 
 
 def _rows(value: Any) -> Iterator[Any]:
-    """The rows of an endpoint's value; the items, if it is a map."""
+    """The rows of a method's value; the items, if it is a map."""
     return iter(value.items() if isinstance(value, Mapping) else value or ())
 
 

@@ -20,7 +20,7 @@ from tests.api.route_samples import AGENT_DATA, DATA, SAMPLES, Request
 from tests.dns.asking import question, responses
 from txconsul.dns.message import SERVFAIL, decode
 from txconsul.door.dispatcher import Door
-from txconsul.door.method_registry import Endpoint
+from txconsul.door.method_registry import AnyMethod
 from txconsul.errors import Cancelled
 from txconsul.grpc.client import SingleCall
 from txconsul.grpc.server import StatusCode
@@ -190,7 +190,7 @@ class StoppingTests(GRPCTestCase):
         self.start(1, ports={"grpc": GRPC_PORT, "dns": 8600})
         route = Door._route
 
-        def cancelling(door: Door, endpoint: Endpoint, *arguments: object) -> object:
+        def cancelling(door: Door, endpoint: AnyMethod, *arguments: object) -> object:
             if door.context.status.is_server and endpoint.name in ("KVS.Get", "Catalog.NodeServices", "ACL.Login"):
                 return fail(CancelledError())
             return route(door, endpoint, *arguments)

@@ -23,7 +23,7 @@ from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, Process, ProcessTe
 from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import Read
 from txconsul.errors import InvalidRequest, NoLeader, NotFound, PermissionDenied, ServerUnreachable
-from txconsul.methods.all_methods import METHODS as ENDPOINTS
+from txconsul.methods.all_methods import METHODS as DECLARED
 from txconsul.net.direct import DirectNetwork
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLRole, ACLServiceIdentity, ACLToken
@@ -337,7 +337,7 @@ class ServerTests(TestCase):
         for name, row in CALLED.items():
             if name in _OURS:
                 continue
-            endpoint = ENDPOINTS[name]
+            endpoint = DECLARED[name]
             request = examples.get(endpoint.request)
             if request is None:
                 fields = {"datacenter": "dc1"} if hasattr(endpoint.request, "datacenter") else {}

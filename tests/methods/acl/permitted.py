@@ -1,4 +1,4 @@
-"""Calls functions of endpoints directly, with tokens that have exactly some permissions."""
+"""Calls the functions of methods directly, with tokens that have exactly some permissions."""
 
 from collections.abc import Awaitable, Generator
 

@@ -33,7 +33,7 @@ _RELEASING = ("unlock", "delete")
 
 def check_write(
     agent: DoorContext,
-    endpoint: Write,
+    method: Write,
     command: Record,
     context: Context,
     authorizer: Authorizer,
@@ -46,7 +46,7 @@ def check_write(
     @param excess: by how many bytes the pending writes exceed L{WRITE_BYTES_MAX}.
     @raise RetryLater: it may not.
     """
-    is_important = not _is_bulk(command) or importance_of(agent, endpoint.name, command, context) != ORDINARY
+    is_important = not _is_bulk(command) or importance_of(agent, method.name, command, context) != ORDINARY
     reserve = 2 * RESERVE_BYTES if is_important else RESERVE_BYTES if size <= SMALL_BYTES else 0
     if excess > reserve and context is not ITSELF:
         _report(agent, "pending_writes", context, authorizer)
@@ -64,15 +64,15 @@ def _is_bulk(command: Record) -> bool:
 
 
 def refuses_long_read(
-    agent: DoorContext, endpoint: Read, request: Record, context: Context, authorizer: Authorizer, slices: TimeSlicer
+    agent: DoorContext, method: Read, request: Record, context: Context, authorizer: Authorizer, slices: TimeSlicer
 ) -> bool:
     """Return whether a read that needs more than its first slice must be refused, and report it if so."""
     waiting, seconds = slices.backlog()
     if waiting < LONG_READS_MIN or seconds < SLICE_WAIT_SECONDS_MAX:
         return False
-    if context is ITSELF or not endpoint.group.rate_limited:
+    if context is ITSELF or not method.group.rate_limited:
         return False
-    if importance_of(agent, endpoint.name, request, context) != ORDINARY:
+    if importance_of(agent, method.name, request, context) != ORDINARY:
         return False
     _report(agent, "long_reads", context, authorizer)
     return True
