@@ -6,10 +6,11 @@ import asyncio
 import json
 import re
 import socket
+import typing
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
-from typing import Any, Protocol
+from typing import Any
 
 from benchmarks.agents import DEADLINE_SECONDS, DNS_PORT, HTTP_PORT
 from benchmarks.lifelike import BATCH, set_instance, set_key, set_node
@@ -38,7 +39,7 @@ Operation = Callable[["Client", int], Awaitable[object]]
 Exchange = Callable[[bytes], Awaitable[bytes]]
 
 
-class Writer(Protocol):
+class Writer(typing.Protocol):
     """The sending side of a connection."""
 
     def write(self, data: bytes) -> None: ...

@@ -7,9 +7,10 @@ A refused request had no effect. If a request was interrupted, or its error does
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Hashable
 from random import Random
-from typing import Protocol, TypedDict
+from typing import TypedDict
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectError, ConnectingCancelledError
@@ -52,7 +53,7 @@ class Lost(Exception):
     """The outcome of the request is unknown."""
 
 
-class TargetAgent(Protocol):
+class TargetAgent(typing.Protocol):
     """An agent to which clients send requests."""
 
     @property
@@ -67,7 +68,7 @@ class TargetAgent(Protocol):
         """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
 
 
-class ClientWorld(Protocol):
+class ClientWorld(typing.Protocol):
     """What clients need from the simulation."""
 
     @property

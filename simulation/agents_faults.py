@@ -7,8 +7,8 @@ servers get faults of disks, since client agents in memory store nothing.
 
 from __future__ import annotations
 
+import typing
 from random import Random
-from typing import Protocol
 
 from simulation.agents_clients import DATACENTER
 from simulation.fault_injection import FaultInjection
@@ -37,7 +37,7 @@ FAULTS = {
 }
 
 
-class _World(Protocol):
+class _World(typing.Protocol):
     """What the faults need from a simulation."""
 
     cluster: MemoryCluster

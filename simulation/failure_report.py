@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import subprocess
+import typing
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import ceil
 from pathlib import Path
-from typing import Protocol
 from zlib import crc32
 
 from twisted.logger import ILogObserver, LogEvent, globalLogPublisher
@@ -93,7 +93,7 @@ def git_commit() -> str:
     return process.stdout.strip()
 
 
-class AnyWorld(Protocol):
+class AnyWorld(typing.Protocol):
     """
     A simulation of any kind.
 

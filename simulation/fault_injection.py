@@ -7,10 +7,11 @@ Groce et al., 2012).
 
 from __future__ import annotations
 
+import typing
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Generic, Protocol, TypeVar
+from typing import Generic, TypeVar
 
 from simulation.network import Network
 from txconsul.net.memory import Conditions, Wire
@@ -20,7 +21,7 @@ from txconsul.testing.clock import SimulatedClock
 LINK_FAULTS_SHARE, LINK_FAULTS_PAUSE = 0.3, 6.0
 
 
-class _World(Protocol):
+class _World(typing.Protocol):
     """What fault injection needs from a simulation."""
 
     clock: SimulatedClock
@@ -29,7 +30,7 @@ class _World(Protocol):
         """Add a line to the transcript."""
 
 
-class _Server(Protocol):
+class _Server(typing.Protocol):
     """What fault injection needs from a process."""
 
     name: str

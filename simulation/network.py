@@ -7,11 +7,12 @@ Messages are passed as records; the test vectors cover their bytes.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable
 from functools import partial
 from io import BytesIO
 from random import Random
-from typing import BinaryIO, Protocol
+from typing import BinaryIO
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionLost
@@ -26,7 +27,7 @@ from txconsul.testing.clock import SimulatedClock
 _PIECE_BYTES = 64
 
 
-class SimulatedReceiver(Protocol):
+class SimulatedReceiver(typing.Protocol):
     """The receiving side of a server."""
 
     def receive(self, sender: str, message: Message) -> None:

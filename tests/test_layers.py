@@ -309,6 +309,11 @@ class LayerTests(SynchronousTestCase):
         joining = {module for module, path in modules().items() if "}]:{" in path.read_text()}
         self.assertEqual(joining, {"txconsul.language.host_port", "txconsul.net.remote_address"})
 
+    def test_protocolIsTwisteds(self) -> None:
+        """C{typing.Protocol} is written in full, so that a search for C{(Protocol} finds only Twisted's protocols."""
+        wrong = [module for module, path in modules().items() if "typing.Protocol" in dict(imports(path, True))]
+        self.assertEqual(wrong, [])
+
     def test_noShapelessNames(self) -> None:
         """No module has a name that fits everything."""
         shapeless = ("util", "common", "misc", "helper", "manager", "handler")

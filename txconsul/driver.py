@@ -8,9 +8,10 @@ are handled together at its end. This gives batches (group commit, several messa
 
 from __future__ import annotations
 
+import typing
 from collections import deque
 from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Mapping
-from typing import Any, Protocol, TypeVar, cast, overload
+from typing import Any, TypeVar, cast, overload
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -26,7 +27,7 @@ A = TypeVar("A")
 HOLD = object()
 
 
-class Core(Protocol):
+class Core(typing.Protocol):
     """The methods that a driver calls on a core."""
 
     def wake(self, now: float) -> None:
@@ -39,7 +40,7 @@ class Core(Protocol):
         """Return all outputs since the last call, in the order in which they must be carried out."""
 
 
-class Waiter(Protocol):
+class Waiter(typing.Protocol):
     """Gets the outcome of some work, once. A Deferred is one; a plain object costs less than a callback on it."""
 
     def callback(self, result: object, /) -> None:

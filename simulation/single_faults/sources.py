@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Collection, Iterable, Sequence
 from random import Random
-from typing import Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall
@@ -32,7 +32,7 @@ FAULT_SECONDS = 80.0
 SMALL_FEDERATION_SHARE = 0.6
 
 
-class SingleFault(Protocol):
+class SingleFault(typing.Protocol):
     """
     A cluster, and one fault for it. It is made from a seed and the name of the fault.
 

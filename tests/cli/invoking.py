@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from io import BytesIO
-from typing import Protocol
 
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.dispatch import dispatch
@@ -23,7 +23,7 @@ def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> APIRes
     )
 
 
-class Agent(Protocol):
+class Agent(typing.Protocol):
     """An agent that commands can connect to."""
 
     def connect(self, settings: ClientSettings) -> APIClient: ...

@@ -14,7 +14,7 @@ from txconsul.testing import MemoryCluster
 PACKAGE = Path(txconsul.__file__).parent
 PAGE = ROOT / "docs" / "internals" / "caching.md"
 #: Code that keeps results by keys that vary. C{functools.cache} is only for types and constants.
-CACHING = re.compile(r"\bSizedCache\(|\blru_cache\(|^class \w+Cache\b(?!\(Protocol)|^_?CACHED_\w*MAX\b", re.MULTILINE)
+CACHING = re.compile(r"\bSizedCache\(|\blru_cache\(|^class \w+Cache\b(?!\(typing)|^_?CACHED_\w*MAX\b", re.MULTILINE)
 #: These are not part of an agent, or only drive a listed cache.
 OTHERS = ("client/", "cli/", "testing/", "sized_cache.py", "agent/requests/agent_cache.py")
 

@@ -6,8 +6,8 @@ All other parts of an agent (its ports, checks and gossip) are the same for both
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Iterator
-from typing import Protocol
 
 from twisted.internet.defer import Deferred
 
@@ -21,7 +21,7 @@ from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.serf.outputs import Event
 
 
-class Delegate(Protocol):
+class Delegate(typing.Protocol):
     """
     Implemented by L{txconsul.agent.server.delegate.ServerDelegate} and
     L{txconsul.agent.client_delegate.ClientDelegate}.

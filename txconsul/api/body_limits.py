@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from copy import copy
 from functools import partial
-from typing import BinaryIO, Protocol
+from typing import BinaryIO
 from urllib.parse import unquote_to_bytes
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -41,7 +42,7 @@ def too_large(text: str, limit: int, default: int) -> TooLarge:
     return AboveLoweredLimit(text) if limit < default else TooLarge(text)
 
 
-class SpoolFile(Protocol):
+class SpoolFile(typing.Protocol):
     """The methods of a L{txconsul.storage.large_files.ScratchFile} that a request uses."""
 
     def write(self, data: bytes) -> None: ...

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import json
 import re
+import typing
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 from urllib.parse import quote, quote_plus
 
 from txconsul.cli.command_call import Failed
@@ -59,7 +60,7 @@ class AgentUnreachable(ApiError):
     """The agent cannot be reached, or has not responded."""
 
 
-class Source(Protocol):
+class Source(typing.Protocol):
     """The body of a response."""
 
     def read(self, size: int = -1, /) -> bytes: ...

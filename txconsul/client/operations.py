@@ -6,9 +6,10 @@ Classes with such methods are generic in their L{Mode}, which tells type checker
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection
@@ -64,7 +65,7 @@ class Part(Generic[Mode]):
             raise TypeError(f"use `{right}` with a {client} and its {type(self).__name__} objects")
 
 
-class ClientOperation(Protocol[P, T]):
+class ClientOperation(typing.Protocol[P, T]):
     """A method as type checkers see it: in the blocking client, in the asynchronous one, and in another operation."""
 
     @overload

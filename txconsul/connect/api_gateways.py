@@ -11,8 +11,9 @@ of the conditions are Consul's.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -38,7 +39,7 @@ Conditions = dict[tuple[str, ResourceReference | None], Condition]
 _ITSELF = ResourceReference()
 
 
-class EntryReader(Protocol):
+class EntryReader(typing.Protocol):
     """Reads config entries."""
 
     def get(self, kind: str, name: str) -> Any:

@@ -9,9 +9,9 @@ so a busy server waits a moment until its clients have sent their next reads.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, TimeoutError, maybeDeferred
@@ -40,7 +40,7 @@ GATHER_SECONDS_PER_READ = 0.0001
 GATHER_SECONDS_MAX = 0.005
 
 
-class Leaders(Protocol):
+class Leaders(typing.Protocol):
     """The other servers, by their Raft addresses."""
 
     def supports_replicas(self, address: str) -> bool:

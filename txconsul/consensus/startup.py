@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -19,7 +20,7 @@ from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Entry, EntryType
 
 
-class Recovery(Protocol):
+class Recovery(typing.Protocol):
     """An operator's new configuration for a group that lost its majority (C{peers.json})."""
 
     def configuration(self, latest: Configuration) -> Configuration:

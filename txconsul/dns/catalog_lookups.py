@@ -4,9 +4,10 @@ The catalog reads of one response, and whether the response can be cached.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable, Sequence
 from ipaddress import IPv4Address, IPv6Address
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -54,7 +55,7 @@ MISSING_METHOD_SECONDS = 300.0
 DNS_SOURCE = "dns"
 
 
-class IDoor(Protocol):
+class IDoor(typing.Protocol):
     """The part of L{Door<txconsul.door.dispatcher.Door>} that DNS uses."""
 
     def call(self, method: str, request: Record, context: Context) -> Any:

@@ -4,9 +4,10 @@ The settings and helpers of a server that the ACL methods use.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from typing import NoReturn, Protocol, runtime_checkable
+from typing import NoReturn, runtime_checkable
 
 from twisted.internet.defer import Deferred, DeferredLock, succeed
 
@@ -31,7 +32,7 @@ class LoginIdentity(Record, frozen=True):
 
 
 @runtime_checkable
-class BrowserLogin(Protocol):
+class BrowserLogin(typing.Protocol):
     """
     The steps of a login at an OpenID provider; L{txconsul.providers.oidc.method.OIDCMethod} implements it. C{key} is a
     secret for this auth method that all servers have.
@@ -59,7 +60,7 @@ class BrowserLogin(Protocol):
         """
 
 
-class AuthMethodTypes(Protocol):
+class AuthMethodTypes(typing.Protocol):
     """The types of auth methods; L{txconsul.providers.auth_methods.AuthMethods} implements it."""
 
     async def validate_type(self, name: str) -> None:
@@ -82,7 +83,7 @@ class AuthMethodTypes(Protocol):
         """@raise InvalidRequest: the method is not of the type C{oidc}."""
 
 
-class PrimaryTokenCache(Protocol):
+class PrimaryTokenCache(typing.Protocol):
     """
     The tokens that a server of a secondary datacenter has requested from the primary.
     L{txconsul.agent.tokens.remote_token_resolver.RemoteTokenResolver} implements it.
@@ -101,7 +102,7 @@ class PrimaryTokenCache(Protocol):
         """Make all servers of this datacenter request a cached token again."""
 
 
-class TokenUseSource(Protocol):
+class TokenUseSource(typing.Protocol):
     """When tokens were last used; L{txconsul.agent.tokens.token_usage.TokenUsage} implements it."""
 
     def seen_here(self, accessors: Sequence[str]) -> ServerTokenUse:

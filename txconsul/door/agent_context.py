@@ -4,9 +4,10 @@ The parts of an agent that methods use: gossip pools, local services, events, to
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
@@ -32,7 +33,7 @@ from txconsul.records.operator.timeline import ServerTimeline, Timeline, Timelin
 from txconsul.serf.keyring_queries import KeyResults
 
 
-class MemberPool(Protocol):
+class MemberPool(typing.Protocol):
     """One gossip pool; L{txconsul.gossip.pool.GossipPool} implements it."""
 
     def fire(self, name: str, payload: bytes, *, coalesce: bool = True) -> None:
@@ -50,7 +51,7 @@ class MemberPool(Protocol):
         """
 
 
-class MemberPools(Protocol):
+class MemberPools(typing.Protocol):
     """The pools of an agent; C{txconsul.agent.pools.pools.Pools} implements it."""
 
     @property
@@ -87,7 +88,7 @@ class MemberPools(Protocol):
         """The coordinates of servers that this agent knows, by datacenter."""
 
 
-class EventBuffer(Protocol):
+class EventBuffer(typing.Protocol):
     """The last user events for this agent; L{txconsul.agent.pools.recent_user_events.UserEvents} implements it."""
 
     def new_id(self) -> str:
@@ -104,7 +105,7 @@ class EventBuffer(Protocol):
         """
 
 
-class AgentIntrospection(Protocol):
+class AgentIntrospection(typing.Protocol):
     """The data about an agent and its machine for C{/v1/agent/self} and similar routes."""
 
     def document(self) -> Mapping[str, object]:
@@ -148,7 +149,7 @@ class AgentIntrospection(Protocol):
         """
 
 
-class LocalPermissions(Protocol):
+class LocalPermissions(typing.Protocol):
     """
     Each method raises L{txconsul.errors.PermissionDenied} unless a token may write all services and checks that one
     kind of request changes. L{txconsul.agent.local.permissions.Permissions} implements it.
@@ -176,7 +177,7 @@ class LocalPermissions(Protocol):
 Stored = Deferred[None] | None
 
 
-class LocalServices(Protocol):
+class LocalServices(typing.Protocol):
     """
     The services and checks of an agent; L{txconsul.agent.local.registrations.Registrations} implements it.
 
@@ -233,14 +234,14 @@ class LocalServices(Protocol):
         """Enable or disable maintenance mode of the node."""
 
 
-class OwnTokens(Protocol):
+class OwnTokens(typing.Protocol):
     """The tokens of an agent's own requests; L{txconsul.agent.tokens.agent_tokens.TokenGuard} implements it."""
 
     def set(self, name: str, token: str) -> Stored:
         """Replace one of the agent's own tokens, such as C{default} or C{agent}."""
 
 
-class Leaves(Protocol):
+class Leaves(typing.Protocol):
     """Leaf certificates; L{txconsul.agent.mesh.leaf_certificates.LeafCertificates} holds them for an agent."""
 
     def of_service(
@@ -272,7 +273,7 @@ class Leaves(Protocol):
         """Store the certificate of a service for as long as a terminating gateway is registered."""
 
 
-class AgentExaminer(Protocol):
+class AgentExaminer(typing.Protocol):
     """For C{operator doctor}; L{txconsul.agent.doctor.examiner.Examiner} implements it."""
 
     def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
@@ -308,7 +309,7 @@ class AgentExaminer(Protocol):
         """Do that on all servers that respond, and return whether any has reported it."""
 
 
-class TimelineSource(Protocol):
+class TimelineSource(typing.Protocol):
     """L{txconsul.agent.timeline.collector.TimelineCollector} implements it."""
 
     def own(self, authorizer: Authorizer, limit: int) -> Deferred[ServerTimeline]:
@@ -348,7 +349,7 @@ def require_part(part: P | None, problem: str) -> P:
     return part
 
 
-class Parser(Protocol):
+class Parser(typing.Protocol):
     """Runs a function that parses a long text, outside of the reactor's thread."""
 
     def __call__(self, parse: Callable[[], P], /) -> Deferred[P]:

@@ -7,10 +7,11 @@ the list.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from functools import cache, partial
 from itertools import filterfalse
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
@@ -245,7 +246,7 @@ class TokenUnresolved(Unavailable):
         self.known = known
 
 
-class TokenResolver(Protocol):
+class TokenResolver(typing.Protocol):
     """Finds the permissions of tokens."""
 
     def authorizer(self, token: str) -> Authorizer:

@@ -6,11 +6,12 @@ L{txconsul.door.server_context.ServerContext} adds what only a server has.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
 from random import Random
-from typing import Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -67,7 +68,7 @@ class AgentStatus(NamedTuple):
     is_replica: bool = False
 
 
-class RequestForwarder(Protocol):
+class RequestForwarder(typing.Protocol):
     """Sends requests to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
 
     def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:

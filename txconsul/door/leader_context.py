@@ -7,9 +7,9 @@ a new leader starts without any, as Consul's does.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Protocol
 
 from txconsul.door.pending_writes import PendingWrites
 from txconsul.errors import NotYetUpgraded
@@ -20,7 +20,7 @@ from txconsul.records.kv.sessions import Session
 from txconsul.serf.server_members import ServerParts
 
 
-class SessionTimers(Protocol):
+class SessionTimers(typing.Protocol):
     """Destroys sessions when their TTL has passed."""
 
     def renew(self, session: Session) -> None:
@@ -36,14 +36,14 @@ class SessionTimers(Protocol):
         """Stop the TTL timer of a session that was destroyed."""
 
 
-class Positions(Protocol):
+class Positions(typing.Protocol):
     """Writes network coordinates to the catalog."""
 
     def take(self, coordinate: Coordinate) -> None:
         """Queue a coordinate for the next batch. It is dropped if there are too many."""
 
 
-class ExpirySupport(Protocol):
+class ExpirySupport(typing.Protocol):
     """Knows whether keys can expire in this group of servers, and when."""
 
     def other_servers(self) -> list[str]:

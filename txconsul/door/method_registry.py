@@ -9,6 +9,7 @@ Each returns a L{Method}, for L{call_method}.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Enum
@@ -21,7 +22,6 @@ from typing import (
     Literal,
     NamedTuple,
     NoReturn,
-    Protocol,
     TypeVar,
     cast,
     final,
@@ -160,7 +160,7 @@ def _returning_deferred(function: Callable[..., Coroutine[Deferred[T], object, T
     return lambda *arguments: Deferred.fromCoroutine(function(*arguments))
 
 
-class Method(Protocol[Request, Result]):
+class Method(typing.Protocol[Request, Result]):
     """
     A declared function, with the types of its request and of the result that a caller gets from the door.
 
@@ -173,7 +173,7 @@ class Method(Protocol[Request, Result]):
         """Run the function itself, without the door."""
 
 
-class WriteMethod(Method[Request, Result], Protocol[Request, Result, Prepared]):
+class WriteMethod(Method[Request, Result], typing.Protocol[Request, Result, Prepared]):
     """A declared write. A caller gets the result of C{after}; without that, the state machine's, of an unknown type."""
 
     def __call__(self, source: Store | DoorContext, request: Request, /, *context: object) -> Prepared:

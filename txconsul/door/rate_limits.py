@@ -11,9 +11,10 @@ Source: Consul's pages on C{limits} in the agent's configuration, and on traffic
 from __future__ import annotations
 
 import math
+import typing
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import deferLater
@@ -48,7 +49,7 @@ READ, WRITE = "read", "write"
 SUBSCRIBE, DATAPLANE_BOOTSTRAP = "Subscribe.Subscribe", "DataPlane.GetEnvoyBootstrapParams"
 
 
-class RateLimit(Protocol):
+class RateLimit(typing.Protocol):
     """One rate limit for requests."""
 
     @property
@@ -71,7 +72,7 @@ class RateLimit(Protocol):
         """Count a request that exceeds the limit in the metrics, and return its error."""
 
 
-class ExemptRequests(Protocol):
+class ExemptRequests(typing.Protocol):
     """The requests that pass although they exceed a limit."""
 
     def is_exempt(self, method: str, request: object, context: Context, may_wait: bool) -> bool | Deferred[None]:

@@ -4,9 +4,10 @@ What the door and the methods need of a server, beyond what every agent has.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import InitVar, dataclass, field
-from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar, Protocol
+from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar
 
 import msgspec
 from twisted.internet.defer import Deferred, DeferredLock, fail
@@ -54,7 +55,7 @@ if TYPE_CHECKING:
     from txconsul.state.secure import Row
 
 
-class RaftAccess(Protocol):
+class RaftAccess(typing.Protocol):
     """What methods use of Raft; L{txconsul.consensus.Consensus} implements it."""
 
     group_id: str
@@ -135,7 +136,7 @@ class RaftAccess(Protocol):
         """Transfer leadership; see L{txconsul.consensus.Consensus.transfer_leadership}."""
 
 
-class ReadIndexWaiter(Protocol):
+class ReadIndexWaiter(typing.Protocol):
     """Makes a follower's state current; see L{txconsul.consensus.read_indexes.ReadIndexes}."""
 
     def wait(self, consistent: bool) -> Deferred[bool] | None:
@@ -148,7 +149,7 @@ class ReadIndexWaiter(Protocol):
         """Undo L{watch}."""
 
 
-class AutopilotStatus(Protocol):
+class AutopilotStatus(typing.Protocol):
     """The health of the group of servers; L{txconsul.leader.autopilot.Autopilot} implements it."""
 
     def last_index(self, id: str) -> int:
@@ -170,7 +171,7 @@ class AutopilotStatus(Protocol):
         """The state of all servers, for C{/v1/operator/autopilot/state}."""
 
 
-class MeshAuthority(Protocol):
+class MeshAuthority(typing.Protocol):
     """The mesh's certificate authority; L{txconsul.leader.mesh.ca.CertificateAuthority} implements it."""
 
     #: Whether a new leader is still writing the first configuration, or the defaults that the stored one lacks.
@@ -217,7 +218,7 @@ class MeshAuthority(Protocol):
         """Change the configuration. That may make a new root certificate."""
 
 
-class PeeringTokenIssuer(Protocol):
+class PeeringTokenIssuer(typing.Protocol):
     """Peering tokens on the leader; L{txconsul.leader.peering.tokens.PeeringTokens} implements it."""
 
     def generate_token(self, request: PeeringGenerateTokenRequest) -> Deferred[str]:
@@ -245,7 +246,7 @@ class PeeringTokenIssuer(Protocol):
         """A peering with the state of its stream."""
 
 
-class StoredGossipKeys(Protocol):
+class StoredGossipKeys(typing.Protocol):
     """The keys of a secured cluster; L{txconsul.leader.secure.gossip_keys.GossipKeys} implements it."""
 
     async def rotate(self, local_only: bool) -> None:
@@ -264,7 +265,7 @@ class StoredGossipKeys(Protocol):
         """The names of the other datacenters, also of those that are off."""
 
 
-class StateComparisons(Protocol):
+class StateComparisons(typing.Protocol):
     """Compares states; L{txconsul.agent.server.raft_data.state_comparison.StateComparer} implements it."""
 
     async def compare(self, token: str) -> StateComparison:
@@ -290,7 +291,7 @@ class SnapshotDownload(msgspec.Struct, frozen=True):
     known_leader: bool = True
 
 
-class ArchiveAccess(Protocol):
+class ArchiveAccess(typing.Protocol):
     """Saves and restores the state as Consul's snapshot archives."""
 
     def save(self) -> Deferred[SnapshotDownload]:
@@ -303,7 +304,7 @@ class ArchiveAccess(Protocol):
         """
 
 
-class InvitationAccess(Protocol):
+class InvitationAccess(typing.Protocol):
     """Invitations at the leader; L{txconsul.leader.secure.invitations.Invitations} implements it."""
 
     async def create(self, request: InvitationRequest, creator: str) -> InvitationInfo:
@@ -316,14 +317,14 @@ class InvitationAccess(Protocol):
         """Delete an invitation."""
 
 
-class DatacenterAccess(Protocol):
+class DatacenterAccess(typing.Protocol):
     """The other datacenters of a secured cluster, at the leader of the primary one."""
 
     async def forget(self, name: str) -> None:
         """End the trust in a datacenter. The others learn that by the exchange."""
 
 
-class RemovalAccess(Protocol):
+class RemovalAccess(typing.Protocol):
     """The admitted agents; L{txconsul.leader.secure.removal.AgentRemoval} implements it."""
 
     def listed(self) -> Steps[list[ListedAgent]]:
@@ -336,14 +337,14 @@ class RemovalAccess(Protocol):
         """In the writer's exclusive work: store the first phase of a client agent's removal."""
 
 
-class TakeoverAccess(Protocol):
+class TakeoverAccess(typing.Protocol):
     """The presence of client agents; L{txconsul.leader.secure.name_takeover.NameTakeover} implements it."""
 
     async def report(self, name: str, accessor: str, is_leaving: bool) -> None:
         """At the leader: take the report that an agent has sent with the token of this accessor ID."""
 
 
-class RotationAccess(Protocol):
+class RotationAccess(typing.Protocol):
     """The roots of the agents; L{txconsul.leader.secure.root_rotation.RootRotation} implements it."""
 
     def status(self) -> AuthorityStatus:
@@ -353,7 +354,7 @@ class RotationAccess(Protocol):
         """At the leader: store a new root. With C{distrust}, the earlier ones leave the trust within seconds."""
 
 
-class UnseenAccess(Protocol):
+class UnseenAccess(typing.Protocol):
     """The agents that the leader misses in the gossip pool; see L{txconsul.leader.catalog.unseen_agents}."""
 
     def candidates(self) -> list[str]:
@@ -366,7 +367,7 @@ class UnseenAccess(Protocol):
         """Stop missing an agent."""
 
 
-class SecureAccess(Protocol):
+class SecureAccess(typing.Protocol):
     """Writes the state of a secured cluster; see L{txconsul.leader.secure.writer.SecureWriter}."""
 
     invitations: InvitationAccess

@@ -4,8 +4,9 @@ Changes of the encryption keys on all members of a pool, by queries.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred, fail, succeed
 
@@ -24,7 +25,7 @@ _PRESENT = (MemberStatus.ALIVE, MemberStatus.LEAVING)
 T = TypeVar("T")
 
 
-class Do(Protocol):
+class Do(typing.Protocol):
     """The type of L{GossipPool.do<txconsul.gossip.pool.GossipPool.do>}."""
 
     def __call__(self, verb: Callable[[SerfNode, float], T]) -> T: ...

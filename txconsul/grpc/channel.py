@@ -6,10 +6,10 @@ Source: gRPC's "gRPC over HTTP2".
 
 from __future__ import annotations
 
+import typing
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Protocol
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.protocol import connectionDone
@@ -32,7 +32,7 @@ _METHOD = encode_headers([(":method", "POST")])
 _GRPC_HEADERS = encode_headers([("content-type", "application/grpc"), ("te", "trailers")])
 
 
-class Listener(MessageReceiver, Protocol):
+class Listener(MessageReceiver, typing.Protocol):
     """Handles the responses of one call."""
 
     def ended(self, error: BaseException) -> None:

@@ -7,8 +7,8 @@ Source: gRPC's "gRPC over HTTP2".
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Mapping
-from typing import Protocol
 from urllib.parse import unquote_to_bytes
 
 from twisted.internet.defer import Deferred
@@ -52,7 +52,7 @@ def status_and_message(headers: Mapping[bytes, bytes]) -> tuple[int, str]:
     return int(status) if status.isdigit() and len(status) <= _STATUS_DIGITS_MAX else UNKNOWN, text
 
 
-class MessageReceiver(Protocol):
+class MessageReceiver(typing.Protocol):
     """Handles the messages of one direction of a call."""
 
     @property
@@ -67,7 +67,7 @@ class MessageReceiver(Protocol):
         """
 
 
-class Conversation(MessageReceiver, Protocol):
+class Conversation(MessageReceiver, typing.Protocol):
     """One side of a call with streams in both directions."""
 
     def next(self) -> bytes | None:

@@ -8,9 +8,10 @@ Source: gRPC's "gRPC over HTTP2"; RFC 9113.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Mapping
 from enum import IntEnum
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 from urllib.parse import quote
 
 from twisted.internet.defer import CancelledError
@@ -129,7 +130,7 @@ _STATUSES: list[tuple[type[TxconsulError], StatusCode]] = [
 ]
 
 
-class ResponseSource(Protocol):
+class ResponseSource(typing.Protocol):
     """Produces the responses of one call."""
 
     def next(self) -> bytes | None:

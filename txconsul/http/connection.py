@@ -11,8 +11,9 @@ A client receives an error response even while it is still sending.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
@@ -68,7 +69,7 @@ DONE = Failure(ConnectionDone())
 _log = Logger()
 
 
-class SharedStream(Protocol):
+class SharedStream(typing.Protocol):
     """A transport that shares its connection, and so its memory and its speed, with other requests."""
 
     #: The response is sent, and only the rest of the request is missing.

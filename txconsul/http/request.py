@@ -4,7 +4,8 @@ An HTTP request as the application receives it, the interface of a body's sink, 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol
+import typing
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
     from txconsul.http.parser import HeaderBlock
 
 
-class BodySink(Protocol):
+class BodySink(typing.Protocol):
     """Stores a large body outside the memory, such as in a temporary file."""
 
     def write(self, data: bytes) -> object:

@@ -7,8 +7,8 @@ Source: Consul's documentation of Autopilot.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable
-from typing import Protocol
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -48,7 +48,7 @@ _SERF_STATUS = {
 }
 
 
-class ServerPool(Protocol):
+class ServerPool(typing.Protocol):
     """This datacenter's gossip pool."""
 
     def members(self) -> Iterable[Member]:

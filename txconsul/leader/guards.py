@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable
-from typing import BinaryIO, Protocol
+from typing import BinaryIO
 
 from txconsul.door.server_context import SecureAccess, ServerContext
 from txconsul.raft.autopilot import ServerChange
@@ -14,7 +15,7 @@ from txconsul.storage.large_files import ScratchFile
 Rewriter = Callable[[BinaryIO, ScratchFile, Callable[[int], Awaitable[None]]], Awaitable[None]]
 
 
-class Admission(Protocol):
+class Admission(typing.Protocol):
     """Decides which members of the gossip pool belong to the datacenter, and which servers Raft takes."""
 
     def is_admitted(self, member: Member) -> bool:
@@ -34,7 +35,7 @@ class OpenAdmission:
         return ""
 
 
-class ServerGuards(Protocol):
+class ServerGuards(typing.Protocol):
     """A server cannot be made without these."""
 
     @property

@@ -10,11 +10,12 @@ Source: Consul's documentation of federated datacenters.
 
 from __future__ import annotations
 
+import typing
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from itertools import chain, compress
 from math import nan
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, DeferredList
@@ -205,7 +206,7 @@ class ReplicationSource:
         """A round has failed."""
 
 
-class ReplicatedType(Protocol[Item]):
+class ReplicatedType(typing.Protocol[Item]):
     """
     One replicated type of records.
 

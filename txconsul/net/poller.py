@@ -18,10 +18,10 @@ since the reactor would then close the listener, or the poller with all its conn
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Protocol
 
 from twisted.internet.error import ConnectionLost
 from twisted.internet.interfaces import IReadDescriptor, IReadWriteDescriptor
@@ -54,7 +54,7 @@ class IBufferedDescriptor(IReadWriteDescriptor):
         """Send the data that was written."""
 
 
-class Poller(Protocol):
+class Poller(typing.Protocol):
     """Calls L{IReadWriteDescriptor}s when they can read or write."""
 
     def add(self, descriptor: IBufferedDescriptor) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 
@@ -22,7 +23,7 @@ class CAUnavailable(Unavailable):
     """The service that has the keys of a certificate authority cannot be used now."""
 
 
-class CAWorker(Protocol):
+class CAWorker(typing.Protocol):
     """A thread for what blocks, such as making a key."""
 
     def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:

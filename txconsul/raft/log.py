@@ -10,14 +10,14 @@ the store may still hold removed entries. They lie above C{durable} or below C{f
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Sequence
-from typing import Protocol
 
 from txconsul.errors import Corrupt
 from txconsul.records.raft.log import Entry
 
 
-class LogReader(Protocol):
+class LogReader(typing.Protocol):
     """The read half of L{ILogStore<txconsul.interfaces.ILogStore>}."""
 
     @property

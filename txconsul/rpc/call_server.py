@@ -9,9 +9,9 @@ Source: docs/internals/wire/rpc.md, section 3 and 4; Go's net/rpc for the handli
 
 from __future__ import annotations
 
+import typing
 import weakref
 from collections.abc import Callable, Iterator
-from typing import Protocol
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, IPushProducer, IReactorTime
@@ -188,7 +188,7 @@ class _Origin:
         self.source = format_address(peer)
 
 
-class _Channel(Protocol):
+class _Channel(typing.Protocol):
     """The channel for the responses of a L{_StreamHandler}."""
 
     @property

@@ -6,9 +6,9 @@ Nearly all calls end long before their timeout, so adding and removing one must 
 
 from __future__ import annotations
 
+import typing
 from heapq import heapify, heappop, heappush
 from itertools import count
-from typing import Protocol
 
 from twisted.internet.interfaces import IReactorTime
 
@@ -18,7 +18,7 @@ from txconsul.driver import Alarm
 _SPENT_MAX = 64
 
 
-class Timed(Protocol):
+class Timed(typing.Protocol):
     """An object with a timeout."""
 
     @property

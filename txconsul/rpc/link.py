@@ -5,10 +5,11 @@ calls.
 
 from __future__ import annotations
 
+import typing
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from math import inf
-from typing import Any, Protocol
+from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IReactorTime
@@ -47,7 +48,7 @@ class CallStalled(Exception):
         self.response = response
 
 
-class CallHolder(Protocol):
+class CallHolder(typing.Protocol):
     """Has a call that has not ended."""
 
     def abandon(self, pending_call: PendingCall) -> bool:
@@ -125,7 +126,7 @@ def lost_error(why: str) -> CallLost:
     return CallLost("EOF" if why == "connection lost" else f"{why}: EOF")
 
 
-class LinkMonitor(Protocol):
+class LinkMonitor(typing.Protocol):
     """Acts on the silence of links. L{ServerMonitor<txconsul.rpc.suspicion.ServerMonitor>} implements it."""
 
     pings_while_waiting: bool
@@ -146,7 +147,7 @@ class LinkMonitor(Protocol):
         """A ping has got no response in time."""
 
 
-class Receiver(Protocol):
+class Receiver(typing.Protocol):
     """
     The protocol of a link.
 
@@ -158,7 +159,7 @@ class Receiver(Protocol):
     on_next_data: Callable[[], object] | None
 
 
-class LinkPool(Protocol):
+class LinkPool(typing.Protocol):
     """What a link needs of L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
     clock: IReactorTime

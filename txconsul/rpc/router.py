@@ -16,9 +16,10 @@ Source: Consul's documentation of its architecture; its numbers for the time bet
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable, Mapping
 from random import Random
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from txconsul.backoff import Backoff
 from txconsul.errors import DatacenterUnreachable, NoKnownServers, NoPathToDatacenter
@@ -36,7 +37,7 @@ SKIP = Backoff(2.0, 120.0)
 ALTERNATIVES_MAX = 64
 
 
-class RoutableServer(Protocol):
+class RoutableServer(typing.Protocol):
     """The attributes of a server that are needed here; see L{txconsul.serf.server_members.ServerParts}."""
 
     @property

@@ -6,10 +6,10 @@ Source: docs/internals/wire/rpc.md, section 1.
 
 from __future__ import annotations
 
+import typing
 from collections import Counter
 from collections.abc import Callable
 from enum import IntEnum
-from typing import Protocol as Interface
 
 from OpenSSL import SSL
 from twisted.internet.interfaces import IAddress, IProtocol, IReactorTime
@@ -72,7 +72,7 @@ _SERVERS_ONLY = (FirstByte.RAFT, FirstByte.RAFT_FORWARDING)
 _OWN_DATACENTER_ONLY = (*_SERVERS_ONLY, FirstByte.TLS_INSECURE)
 
 
-class PortTLS(Interface):
+class PortTLS(typing.Protocol):
     """The TLS settings of a port. They may change at any time, but not for existing connections."""
 
     @property

@@ -12,9 +12,9 @@ turn of this process does not count against the other side.
 
 from __future__ import annotations
 
+import typing
 from enum import Enum, auto
 from math import inf
-from typing import Protocol
 
 from twisted.internet.interfaces import IReactorTime
 
@@ -44,7 +44,7 @@ class Stage(Enum):
     STALLED = auto()
 
 
-class WatchedConnection(Protocol):
+class WatchedConnection(typing.Protocol):
     """What a L{SilenceTimer} needs of a L{Link<txconsul.rpc.link.Link>}."""
 
     @property

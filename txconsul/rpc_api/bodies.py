@@ -19,12 +19,13 @@ Source: docs/internals/wire/rpc.md, section 3: QueryOptions, QueryMeta and Write
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from itertools import chain
 from struct import Struct
 from types import GenericAlias
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, TypeVar, runtime_checkable
 
 import msgspec
 
@@ -196,7 +197,7 @@ class RawReply(msgspec.Struct, frozen=True):
     body: bytes
 
 
-class ReplyForm(Protocol):
+class ReplyForm(typing.Protocol):
     """The encoding of a method's replies."""
 
     def encode(self, response: Any, request: Record) -> Body:
@@ -211,7 +212,7 @@ class ReplyForm(Protocol):
 
 
 @runtime_checkable
-class LongReplyForm(ReplyForm, Protocol):
+class LongReplyForm(ReplyForm, typing.Protocol):
     """The encoding of replies that may be long."""
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:

@@ -6,9 +6,10 @@ Source: docs/internals/wire/rpc.md, section 4.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from functools import partial
-from typing import Any, BinaryIO, Protocol
+from typing import Any, BinaryIO
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -76,7 +77,7 @@ _BY_GRPC = frozenset(
 _RESOLVING = frozenset(method.name for method in (tokens.token, queries.resolve_roles, queries.resolve_policies))
 
 
-class Calls(Protocol):
+class Calls(typing.Protocol):
     """Sends calls. L{txconsul.rpc.pool.ConnectionPool} implements it."""
 
     def call(
@@ -88,7 +89,7 @@ class Calls(Protocol):
         """See L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
 
-class SnapshotRequester(Protocol):
+class SnapshotRequester(typing.Protocol):
     """Requests snapshots. L{txconsul.rpc.snapshot.client.SnapshotClient} implements it."""
 
     def save(self, peer: Peer, request: SnapshotRequest, token: str, sized: bool) -> Deferred[RemoteArchive]:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import typing
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import BinaryIO, Protocol
+from typing import BinaryIO
 
 from zope.interface import implementer
 
@@ -22,7 +23,7 @@ from txconsul.state.snapshot_restore import STEP_RECORDS, load
 from txconsul.state.store import Store
 
 
-class StateObserver(Protocol):
+class StateObserver(typing.Protocol):
     """Gets every change of the state."""
 
     def changed(self, index: int, record: object, changes: Sequence[Change]) -> None:

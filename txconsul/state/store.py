@@ -7,8 +7,8 @@ Rule 2: no time, I/O or randomness here: equal commands give equal states on all
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Iterable, Iterator
-from typing import Protocol
 
 from txconsul.records.txn import TxnOp, TxnResponse
 from txconsul.state.acl.auth_methods import ACLLogins
@@ -39,7 +39,7 @@ FREED_AFTER_SECONDS = 30.0
 DELETED_PEERS_KEPT = 4
 
 
-class DerivedCache(Protocol):
+class DerivedCache(typing.Protocol):
     """Data that was made from the state, in so many parts that they cannot all be dropped in one turn."""
 
     def __len__(self) -> int:

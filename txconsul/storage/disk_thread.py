@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 from weakref import WeakSet
 
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
@@ -24,7 +25,7 @@ _NOT_WATCHED = ("signing", "destination", "configuration", "plugins", "discovery
 _log = Logger("txconsul.agent")
 
 
-class Worker(Protocol):
+class Worker(typing.Protocol):
     """Runs one task after the other."""
 
     def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import errno
 import os
+import typing
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import BinaryIO, Protocol, runtime_checkable
+from typing import BinaryIO, runtime_checkable
 
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.system import files as system_files
@@ -35,7 +36,7 @@ class MissingDirectory(OSError):
 
 
 @runtime_checkable
-class HasNeededFiles(Protocol):
+class HasNeededFiles(typing.Protocol):
     """A store whose files the agent watches while it runs."""
 
     def needed_files(self) -> Sequence[str]:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import os
+import typing
 from collections.abc import MutableMapping
 from pathlib import Path
-from typing import Protocol
 
 from txconsul.storage.file_system import DiskErrors, Files, replace_file
 
 
-class NamedFiles(Protocol):
+class NamedFiles(typing.Protocol):
     """Both methods may raise L{DiskFailed<txconsul.errors.DiskFailed>} or L{DiskFull<txconsul.errors.DiskFull>}."""
 
     def read(self, name: str) -> bytes | None:

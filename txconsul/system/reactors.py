@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import select
 import sys
-from typing import Protocol
+import typing
 
 from twisted.internet.main import installReactor
 
@@ -13,7 +13,7 @@ from txconsul.system import IS_LINUX
 from txconsul.system.private_names import has_private_names
 
 
-class Epoll(Protocol):
+class Epoll(typing.Protocol):
     """What we use of C{select.epoll}."""
 
     def register(self, descriptor: int, events: int, /) -> None: ...

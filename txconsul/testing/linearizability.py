@@ -15,11 +15,12 @@ rules make it fast:
 
 from __future__ import annotations
 
+import typing
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass
 from math import inf
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 __all__ = ["IMPOSSIBLE", "UNKNOWN", "History", "Model", "Operation", "Undecided", "Violation", "check"]
 
@@ -64,7 +65,7 @@ class Operation(NamedTuple):
         return f"{self.called:g}-{until} {self.client}: {self.key} {self.input} -> {self.output}"
 
 
-class Model(Protocol):
+class Model(typing.Protocol):
     """
     The sequential behaviour of one object.
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from txconsul.interfaces import IMetricSink, INetwork
 
@@ -39,7 +40,7 @@ class AgentIdentity:
     private_key: PrivateKeyTypes = field(repr=False, compare=False)
 
 
-class MutualTLS(Protocol):
+class MutualTLS(typing.Protocol):
     """
     Creates TLS connections in which both sides show the certificate of an agent; otherwise the handshake fails. Each
     gets the agent's current certificate and CAs. Pass it to L{twisted.protocols.tls.TLSMemoryBIOFactory}, for either
@@ -66,7 +67,7 @@ class MutualTLS(Protocol):
         """
 
 
-class AgentTLS(Protocol):
+class AgentTLS(typing.Protocol):
     """The agent's settings for TLS with other agents. They change while it runs, so ask for each connection."""
 
     @property

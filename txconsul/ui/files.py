@@ -13,10 +13,11 @@ from __future__ import annotations
 import json
 import os
 import re
+import typing
 from collections.abc import Callable, Mapping
 from html import escape
 from pathlib import Path, PurePosixPath
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
@@ -56,7 +57,7 @@ _POLICY = (
 _log = Logger("txconsul.http")
 
 
-class RunBlocking(Protocol):
+class RunBlocking(typing.Protocol):
     """Calls a function that reads files, in a thread."""
 
     def __call__(self, function: Callable[[], T], /) -> Deferred[T]: ...

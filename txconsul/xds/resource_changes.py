@@ -6,8 +6,8 @@ Source: Consul's documentation of Envoy extensions.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
-from typing import Protocol
 
 from txconsul.records.base import Record
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, SECRET, URLS, Message
@@ -21,7 +21,7 @@ class CannotApply(BadSetting):
     """An extension cannot be applied. The message says why."""
 
 
-class ProblemLog(Protocol):
+class ProblemLog(typing.Protocol):
     """See L{txconsul.xds.output.Output}."""
 
     def closed(self, listener: str, why: str) -> None: ...

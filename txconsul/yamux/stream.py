@@ -6,8 +6,8 @@ Source: docs/internals/wire/rpc.md, section 2; hashicorp/yamux, spec.md.
 
 from __future__ import annotations
 
+import typing
 from enum import Enum
-from typing import Protocol
 
 import msgspec
 
@@ -47,7 +47,7 @@ TRANSITIONS: dict[tuple[StreamState, StreamEvent], StreamState] = {
 }
 
 
-class StreamReceiver(Protocol):
+class StreamReceiver(typing.Protocol):
     """Handles the events of a stream."""
 
     def received(self, data: bytes) -> None:

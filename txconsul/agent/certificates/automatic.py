@@ -12,10 +12,11 @@ Source: C{auto_encrypt} and C{auto_config} in Consul's "Agent configuration file
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Coroutine
 from ipaddress import ip_address
 from math import inf
-from typing import Any, Protocol
+from typing import Any
 
 from msgspec.structs import replace
 from OpenSSL.crypto import X509
@@ -63,7 +64,7 @@ _ADDRESSES = ("127.0.0.1", "::1")
 _log = Logger("txconsul.agent")
 
 
-class InitialRequest(Protocol):
+class InitialRequest(typing.Protocol):
     """
     How an agent without a valid certificate gets one, and where it keeps that.
 

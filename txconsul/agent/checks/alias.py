@@ -8,8 +8,9 @@ Source: Consul's documentation of alias checks.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from twisted.internet.defer import Deferred, DeferredList, FirstError
 from twisted.internet.interfaces import IReactorTime
@@ -39,7 +40,7 @@ T = TypeVar("T")
 Notify = Callable[[str, str], object]
 
 
-class LocalHealth(Protocol):
+class LocalHealth(typing.Protocol):
     """The part of L{LocalState<txconsul.agent.local.local_state.LocalState>} that an alias reads."""
 
     def service(self, id: str) -> NodeService | None: ...

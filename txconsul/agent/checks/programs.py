@@ -11,8 +11,9 @@ import errno
 import os
 import signal
 import subprocess
+import typing
 from collections.abc import Callable, Mapping, Sequence
-from typing import IO, Any, Protocol
+from typing import IO, Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReadDescriptor
@@ -185,7 +186,7 @@ class Program:
         self._notify_if_ended()
 
 
-class Start(Protocol):
+class Start(typing.Protocol):
     """
     A function that starts programs.
 

@@ -10,8 +10,9 @@ Source: Consul's documentation of Consul Dataplane and of C{performance.enable_x
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import DeferredList, maybeDeferred
 
@@ -56,7 +57,7 @@ def drain_rate(proxies: int) -> int:
     return min(max(proxies // 256 - 1, 1), 10)
 
 
-class ProxyStream(Protocol):
+class ProxyStream(typing.Protocol):
     """The stream of one proxy."""
 
     def admitted(self) -> None:

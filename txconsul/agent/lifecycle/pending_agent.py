@@ -5,8 +5,9 @@ configuration, so there is no agent before the response of the servers is known.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 _log = Logger("txconsul.agent")
 
 
-class Preparation(Protocol):
+class Preparation(typing.Protocol):
     """Gets what an agent needs from its data directory, or else from the servers."""
 
     @property

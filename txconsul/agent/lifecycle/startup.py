@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import socket
+import typing
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha512
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from twisted.internet.error import CannotListenError
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 _log = Logger("txconsul.agent")
 
 
-class Reread(Protocol):
+class Reread(typing.Protocol):
     """Reads the configuration again. It may raise L{TxconsulError}."""
 
     def __call__(self, received: Mapping[str, object] = ..., /) -> AgentConfiguration:

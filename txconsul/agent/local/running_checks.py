@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+import typing
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 import msgspec
 from twisted.internet.interfaces import IReactorTime
@@ -47,7 +48,7 @@ REASON_CHARACTERS_MAX = 300
 _NOT_LOGGED = re.compile(r'(?<=://)[^/\s]*@|\?\S+?(?="?:?(?:\s|$))| Output: .*', re.DOTALL)
 
 
-class _Running(Protocol):
+class _Running(typing.Protocol):
     def start(self) -> None: ...
 
     def stop(self) -> None: ...

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import sys
 import time
+import typing
 from collections.abc import Callable
 from threading import Condition, Thread
-from typing import Protocol
 
 from txconsul.agent.logs.file import CannotLog
 from txconsul.errors import error_text
@@ -20,7 +20,7 @@ FLUSH_SECONDS = 0.01
 CLOSE_SECONDS = 5.0
 
 
-class Out(Protocol):
+class Out(typing.Protocol):
     """The destination of log lines: standard output, a file, or a L{LogFile<txconsul.agent.logs.file.LogFile>}."""
 
     def write(self, text: str, /) -> object:

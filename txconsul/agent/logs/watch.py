@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Iterator, Mapping
-from typing import Protocol
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
@@ -15,7 +15,7 @@ from txconsul.metrics.jobs import Job
 _log = Logger("txconsul.agent")
 
 
-class LogDestination(Protocol):
+class LogDestination(typing.Protocol):
     """Standard output, C{log_file} or syslog. Nothing here blocks."""
 
     @property

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,7 +28,7 @@ class RegisteredProxy(NamedTuple):
     check_paths: tuple[ExposePath, ...] | None = None
 
 
-class RegistrationSource(Protocol):
+class RegistrationSource(typing.Protocol):
     """
     The source of one proxy's registration.
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import os
 import time
+import typing
 from collections import deque
 from collections.abc import Iterable
-from typing import Protocol
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
@@ -44,7 +44,7 @@ _DIRECTORY_MODE = 0o700
 _log = Logger("txconsul.agent")
 
 
-class AuditDestination(Protocol):
+class AuditDestination(typing.Protocol):
     """A file or syslog."""
 
     def put(self, lines: bytes) -> int:

@@ -11,11 +11,12 @@ from __future__ import annotations
 import sys
 import threading
 import time
+import typing
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from types import FrameType
-from typing import Any, Protocol
+from typing import Any
 
 from twisted.application.service import Service
 from twisted.logger import Logger
@@ -43,7 +44,7 @@ FRAMES_MAX = 12
 _log = Logger("txconsul.agent")
 
 
-class _Poller(Protocol):
+class _Poller(typing.Protocol):
     def poll(self, *arguments: float | None) -> object: ...
 
 

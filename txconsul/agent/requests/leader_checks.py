@@ -10,8 +10,8 @@ A follower says itself that it is I{frozen}: it has a leader, but applies nothin
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable
-from typing import Protocol
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
@@ -29,7 +29,7 @@ CONTACT_SECONDS_MAX = 3.0
 OLD_RESPONSE_SECONDS = 2.0
 
 
-class ServerUser(Protocol):
+class ServerUser(typing.Protocol):
     """Has reads that wait at servers."""
 
     def servers_in_use(self) -> Iterable[RoutableServer]:

@@ -4,9 +4,10 @@ What a server of a secured cluster does for other agents: it serves setup connec
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Iterable
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from cryptography import x509
 from msgspec.structs import replace
@@ -48,7 +49,7 @@ if TYPE_CHECKING:
 RELAYS_MAX = 32
 
 
-class OwnSecrets(Protocol):
+class OwnSecrets(typing.Protocol):
     """The interface through which L{SetupService} uses the keys and tokens in a server's file C{secure/agent.json}."""
 
     @property

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
+import typing
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
-from typing import BinaryIO, Protocol
+from typing import BinaryIO
 
 from txconsul.errors import TxconsulError
 from txconsul.storage.file_system import Files, write_all
@@ -16,7 +17,7 @@ class StorageFailed(TxconsulError):
     """The storage cannot be used. The message has the reason."""
 
 
-class Storage(Protocol):
+class Storage(typing.Protocol):
     """
     Archives by their names. All methods block, so they run in a thread.
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Protocol
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
@@ -21,13 +21,13 @@ COLLECT_SECONDS = 0.25
 TOKENS_MAX = 4
 
 
-class _Registered(Protocol):
+class _Registered(typing.Protocol):
     service: NodeService
     token: str
     deleted: bool
 
 
-class ServiceTable(Protocol):
+class ServiceTable(typing.Protocol):
     """
     The methods of L{LocalState<txconsul.agent.local.local_state.LocalState>} that give the agent's registered services.
     They are used to find the services that need a stored item.

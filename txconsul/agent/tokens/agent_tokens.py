@@ -9,9 +9,9 @@ Source: Consul's documentation of C{acl.tokens} and of the agent's HTTP API, "Up
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -195,7 +195,7 @@ class AgentTokens:
         )
 
 
-class TokenGuard(Protocol):
+class TokenGuard(typing.Protocol):
     """Decides about each change of an agent's tokens. See L{txconsul.agent.secure.default_tokens}."""
 
     def set(self, name: str, token: str) -> Deferred[None] | None:

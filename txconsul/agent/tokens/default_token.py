@@ -4,8 +4,9 @@ Requests of the agent itself use a token of its own, unless they have one.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 from zope.interface import implementer
@@ -15,7 +16,7 @@ from txconsul.interfaces import ICaller
 from txconsul.records.query import Context
 
 
-class WatchableCaller(Protocol):
+class WatchableCaller(typing.Protocol):
     """An L{ICaller} whose reads can be watched; see L{txconsul.door.dispatcher.Door}."""
 
     def call(self, method: str, request: object, context: Context) -> Any:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+import typing
 
 from txconsul.rpc.router import Router
 from txconsul.rpc_api.forwarder import Forwarder
 
 
-class ServerRoutes(Protocol):
+class ServerRoutes(typing.Protocol):
     """The part of L{Routing<txconsul.agent.requests.routing.Routing>} that knows the servers and calls them."""
 
     router: Router

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable
-from typing import Protocol
 from urllib.parse import urlencode
 
 from twisted.application.service import Service
@@ -29,7 +29,7 @@ _WAIT = "5m"
 _HANDLER_FAILED = "the handler has failed; the agent's log has the cause"
 
 
-class Ask(Protocol):
+class Ask(typing.Protocol):
     """Handles an HTTP request."""
 
     def __call__(self, request: Request, /) -> HTTPResponse | Deferred[HTTPResponse]: ...

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
+import typing
 from base64 import b64encode
 from collections import deque
 from collections.abc import Mapping
-from typing import NamedTuple, Protocol, runtime_checkable
+from typing import NamedTuple, runtime_checkable
 
 from msgspec.structs import replace
 
@@ -24,7 +25,7 @@ OperationResult = Entry | list[Entry] | None
 
 
 @runtime_checkable
-class HeldLock(Protocol):
+class HeldLock(typing.Protocol):
     """A lock or a semaphore."""
 
     def held_key(self) -> tuple[str, str]:

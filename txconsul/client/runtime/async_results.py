@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
+import typing
 from collections.abc import Coroutine, Generator
 from contextlib import suppress
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred
 
@@ -162,7 +163,7 @@ def _chain(inner: Deferred[T]) -> Deferred[T]:
 # ---- cancelling a running coroutine ----
 
 
-class BlockBody(Protocol):
+class BlockBody(typing.Protocol):
     """The coroutine that runs a C{with} block."""
 
     def cancel(self) -> None:
@@ -190,7 +191,7 @@ class _TaskBody:
         return self._task.uncancel() > self._before
 
 
-class _CoroutineStatus(Protocol):
+class _CoroutineStatus(typing.Protocol):
     """Twisted's state of a running coroutine."""
 
     waitingOn: Deferred[object]

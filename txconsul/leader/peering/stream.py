@@ -10,10 +10,10 @@ Source: Consul's documentation of cluster peering, and the messages of its serve
 
 from __future__ import annotations
 
+import typing
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Protocol
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -72,7 +72,7 @@ _HEARTBEAT = encode(ReplicationMessage(heartbeat=Heartbeat()))
 _TERMINATED = encode(ReplicationMessage(terminated=Terminated()))
 
 
-class StreamTransport(Protocol):
+class StreamTransport(typing.Protocol):
     """The gRPC call; see L{txconsul.grpc.server.ServerCall} and L{txconsul.grpc.client.SingleCall}."""
 
     def wake(self) -> None:

@@ -7,9 +7,10 @@ may share an HTTP agent and its pool, so a context variable says which call is r
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from twisted.internet.defer import CancelledError, TimeoutError
 from twisted.python.failure import Failure
@@ -18,7 +19,7 @@ T = TypeVar("T")
 _current: ContextVar[ResponseOwner | None] = ContextVar("response_owner", default=None)
 
 
-class OwnedResponse(Protocol):
+class OwnedResponse(typing.Protocol):
     """What an owner needs of a response."""
 
     def is_unfinished(self) -> bool:

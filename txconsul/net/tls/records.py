@@ -7,10 +7,11 @@ L{records_of} chooses L{txconsul.net.tls.direct_records} if pyOpenSSL has the pr
 from __future__ import annotations
 
 import sys
+import typing
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
-from typing import Any, Protocol
+from typing import Any
 
 from OpenSSL import SSL
 
@@ -24,7 +25,7 @@ _FUNCTIONS = "SSL_read SSL_write SSL_set_bio BIO_read BIO_write BIO_new BIO_s_me
 _ATTRIBUTES = "_ssl _into_ssl _from_ssl _raise_ssl_error"
 
 
-class Records(Protocol):
+class Records(typing.Protocol):
     """The bytes into and out of an L{SSL.Connection} without a socket."""
 
     def decrypt(self, data: bytes) -> tuple[bytes, SSL.Error | None]:

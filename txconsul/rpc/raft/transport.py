@@ -16,9 +16,10 @@ If the core never responds to a request, the other side notices it by its timeou
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import BinaryIO, Protocol
+from typing import BinaryIO
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionAborted
@@ -52,7 +53,7 @@ _UNUSED_SECONDS = 600.0
 _UNEXPECTED_COMMAND = "unexpected command"
 
 
-class RaftReceiver(Protocol):
+class RaftReceiver(typing.Protocol):
     """The methods of a L{Consensus<txconsul.consensus.Consensus>} that the transport uses."""
 
     @property

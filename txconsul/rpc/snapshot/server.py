@@ -9,9 +9,9 @@ Source: docs/internals/wire/rpc.md, section 7.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterator
 from typing import BinaryIO
-from typing import Protocol as Interface
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.interfaces import IAddress, IHalfCloseableProtocol, INegotiated, IReactorTime
@@ -49,7 +49,7 @@ OPERATIONS_MAX = 16
 _log = Logger()
 
 
-class _Saved(Interface):
+class _Saved(typing.Protocol):
     """The result of C{Snapshot.Save}; see L{txconsul.door.server_context.SnapshotDownload}."""
 
     index: int

@@ -7,8 +7,9 @@ a store share. The journal is used to roll back a refused command and to find th
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Collection, Hashable, Iterable
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, TypeVar
 
 from msgspec.structs import replace
 
@@ -38,7 +39,7 @@ def with_indexes(row: S, index: int, present: S | None) -> S:
     return replace(row, create_index=index if present is None else present.create_index, modify_index=index)
 
 
-class TableFollower(Protocol[K_contra, R_contra]):
+class TableFollower(typing.Protocol[K_contra, R_contra]):
     """Receives each change of a table, like an L{Index}."""
 
     def move(self, key: K_contra, before: R_contra | None, after: R_contra | None) -> None:

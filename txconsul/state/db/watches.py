@@ -10,10 +10,10 @@ Each callback is called at most once.
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from itertools import islice
 from operator import itemgetter
-from typing import Protocol
 
 from msgspec import Struct
 
@@ -33,7 +33,7 @@ _TREE = "kv-tree"
 _kind_of = itemgetter(0)
 
 
-class DeletedKeys(Protocol):
+class DeletedKeys(typing.Protocol):
     """Many keys of the KV store that were deleted together."""
 
     def __contains__(self, key: bytes) -> bool:
