@@ -7,7 +7,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.errors import Cancelled, NoLeader, PermissionDenied
 from txconsul.following import UNCHANGED, Incomplete, follow
 from txconsul.metrics.jobs import GRACE_SECONDS, KINDS, Job

@@ -30,7 +30,7 @@ PACKAGES = {
         "errors",
         "deprecation",
         "sized_cache",
-        "backoff",
+        "basics",
         "steps",
     ],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],

@@ -6,7 +6,7 @@ import logging
 
 from tests import slow
 from tests.client.simulated import ClientTestCase, Program
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.client import retries
 from txconsul.client.registration import Registration
 

@@ -99,8 +99,8 @@ class SinglePlaceTests(SynchronousTestCase):
         self.assertEqual(matching(COMMIT_CHANGE.search), {"raft.server_state"}, "call a method of ServerState")
 
     def test_backoff(self):
-        """Only L{txconsul.backoff} computes a growing pause."""
-        self.assertEqual(matching(has_growing_pause) - {"backoff"}, set(), HINT)
+        """Only L{txconsul.basics.backoff} computes a growing pause."""
+        self.assertEqual(matching(has_growing_pause) - {"basics.backoff"}, set(), HINT)
 
     def test_follow(self):
         """Only L{txconsul.following} repeats a blocking query, where it can be used."""

@@ -20,7 +20,7 @@ from txconsul.agent.stored.item_records import ClusterMarks
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.write_queue import StoredFileQueue
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.following import ServersBack
 from txconsul.storage.disk_thread import Inline
 from txconsul.testing.cache_disk import CacheDisk

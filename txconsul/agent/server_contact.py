@@ -17,7 +17,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import cancel
-from txconsul.backoff import spread_seconds
+from txconsul.basics.backoff import spread_seconds
 from txconsul.following import ServersBack
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller

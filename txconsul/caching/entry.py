@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 
 #: The default retention after the last use, in seconds: an agent without contact to the servers for a weekend still
 #: responds.

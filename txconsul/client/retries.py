@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import count
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, Closed
 

@@ -11,7 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.client.connection import Connection, Params, index_of
 from txconsul.client.errors import ClientError, InvalidValue, Refused
 from txconsul.client.iterators import Values

@@ -14,7 +14,7 @@ from random import Random
 
 from msgspec import Struct
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 
 #: A certificate is renewed at a random time between these shares of its lifetime. So certificates that were issued
 #: together are not renewed together.

@@ -20,7 +20,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
 from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import AnyMethod, Read, ServerMethod

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.server_context import ServerContext, Term
 from txconsul.errors import InvalidRequest, Unavailable, error_text
 from txconsul.leader.repairs import DELETE_OLD_INTENTIONS, RepairCommand, Repairs, repairs, tokens_with_lost_rules

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Mapping
 from random import Random
 from typing import NamedTuple
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.errors import DatacenterUnreachable, NoKnownServers, NoPathToDatacenter
 from txconsul.serf.server_members import FOLLOWER_READS
 

@@ -6,7 +6,7 @@ from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, ask
 from txconsul.agent.local import antientropy
 from txconsul.agent.streaming.health_streams import HealthStreams
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.retries import Retry
 from txconsul.rpc_api import health_subscriptions
 

@@ -30,7 +30,7 @@ from txconsul.agent.certificates.stored_certificate import StoredCertificate
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.leaf_requests import SigningContext, Subject
 from txconsul.agent.timers import ReportingMultiService, cancel, in_background
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings

@@ -13,7 +13,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import AUTO_ENCRYPT_TAG
 from txconsul.agent.timers import cancel
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.method_registry import call_method
 from txconsul.following import follow
 from txconsul.gossip.pool import GossipPool

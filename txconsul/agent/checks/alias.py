@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import TxconsulError, Unavailable, drop_frames

@@ -22,7 +22,7 @@ from zope.interface import implementer
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.timers import cancel
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.children import signal_group, start_program
 from txconsul.net.interfaces import IReactor
 from txconsul.system.processes import open_process

@@ -27,7 +27,7 @@ from txconsul.agent.external_checks.result_writer import CatalogChange, ResultWr
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.default_token import WatchableCaller, with_token
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
 from txconsul.driver import TimeSlicer

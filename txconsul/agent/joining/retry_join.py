@@ -23,7 +23,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.joining.discovery import redact_entry
 from txconsul.agent.joining.entry_lookups import EntryLookups
 from txconsul.agent.timers import cancel
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job

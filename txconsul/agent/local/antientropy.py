@@ -45,7 +45,7 @@ from txconsul.agent.local.local_state import EVERYTHING, LocalService, LocalStat
 from txconsul.agent.local.stored_tokens import try_tokens
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.agent_tokens import AgentTokens
-from txconsul.backoff import Backoff, spread_seconds
+from txconsul.basics.backoff import Backoff, spread_seconds
 from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
 from txconsul.errors import CallLost, Conflict, PermissionDenied, RequestRefused, TooLarge, TooManyRequests, error_text

@@ -17,7 +17,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.connect.service_config import resolve
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse

@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError
 from txconsul.following import follow

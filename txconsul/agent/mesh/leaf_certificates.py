@@ -31,7 +31,7 @@ from txconsul.agent.mesh.leaf_requests import SigningContext, Subject, key_and_r
 from txconsul.agent.mesh.stored_leaves import StoredLeaves
 from txconsul.agent.mesh.trusted_keys import TrustedKeys
 from txconsul.agent.timers import cancel
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, uris_of
 from txconsul.connect.leaf_renewal import URGENT_SHARE, Leaf, RequestLeaf
 from txconsul.door.blocking_query import FIRST_VALUE_SECONDS

@@ -15,7 +15,7 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
 from txconsul.agent.requests.agent_cache import AgentCache
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.codec import json
 from txconsul.door.door_context import DoorContext
 from txconsul.driver import Alarm

@@ -19,7 +19,7 @@ from twisted.logger import Logger
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens.agent_tokens import DEFAULT_KINDS, AgentTokens, kind_of
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import RootDenied

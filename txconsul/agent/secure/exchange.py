@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from txconsul.agent.secure.server_calls import SetupCalls
 from txconsul.agent.secure.wan_members import WANMembers
 from txconsul.agent.timers import cancel, in_background
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.connect.agents_authority import chain_problem, fingerprint, server_name
 from txconsul.connect.known_datacenters import known_datacenter, report_of, unknown_datacenter, with_report
 from txconsul.driver import Alarm

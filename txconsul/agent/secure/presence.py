@@ -16,7 +16,7 @@ from txconsul.agent.doctor.waiting import HEAD_START_SECONDS, first_result
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.timers import cancel, in_background
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.errors import TxconsulError
 from txconsul.methods.secure.agents import report_presence
 from txconsul.metrics.jobs import NoJob

@@ -18,7 +18,7 @@ from txconsul.agent.secure.given_invitation import read_invitation
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
 from txconsul.agent.timers import cancel, in_background
-from txconsul.backoff import Backoff, spread_seconds
+from txconsul.basics.backoff import Backoff, spread_seconds
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import fingerprint, server_name
 from txconsul.driver import Alarm

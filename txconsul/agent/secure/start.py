@@ -23,7 +23,7 @@ from txconsul.agent.secure.identity import check_identity
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls, configured_servers, wan_gossip_addresses
 from txconsul.agent.server.stores import Stores
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.connect.agents_authority import credentials_for, new_founding, new_private_key

@@ -20,7 +20,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool

@@ -18,7 +18,7 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.pool import GossipPool

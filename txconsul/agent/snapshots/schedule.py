@@ -33,7 +33,7 @@ from txconsul.agent.snapshots.spared_archives import (
 )
 from txconsul.agent.snapshots.storage import Storage
 from txconsul.agent.timers import cancel
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.server_context import ArchiveAccess, SnapshotDownload
 from txconsul.errors import TxconsulError, error_text
 from txconsul.metrics.jobs import Job

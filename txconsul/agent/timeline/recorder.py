@@ -19,7 +19,7 @@ from txconsul.agent.timeline.events import MemberTransition, check_events, membe
 from txconsul.agent.timeline.findings import ENDED_MAX, FindingHistory
 from txconsul.agent.timeline.load import LoadHistory
 from txconsul.agent.timers import in_background
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.consensus import Consensus, Observer
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.server_context import ServerContext

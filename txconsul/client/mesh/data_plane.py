@@ -16,7 +16,7 @@ from weakref import WeakSet, WeakValueDictionary
 
 from msgspec.structs import replace
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.client.agents.response_lines import ResponseLines, SilentAgent
 from txconsul.client.connection import ClientOptions, Connection
 from txconsul.client.errors import ClientError, Refused, Unreachable

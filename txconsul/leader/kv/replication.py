@@ -14,7 +14,7 @@ from itertools import islice
 from twisted.internet.defer import DeferredList
 from twisted.internet.task import deferLater
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door import long_reads
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, TxconsulError, is_unknown_method

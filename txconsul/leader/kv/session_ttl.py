@@ -16,7 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import INTERRUPTIONS, CurrentTerm
 from txconsul.driver import Alarm

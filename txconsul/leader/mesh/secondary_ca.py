@@ -22,7 +22,7 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.connect import root_records
 from txconsul.connect.ca_settings import changes_key
 from txconsul.door.door_context import Ask

@@ -16,7 +16,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.net.memory.stream import MemoryStream
 
 if TYPE_CHECKING:

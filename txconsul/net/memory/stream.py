@@ -23,7 +23,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.memory.link import PACKET_BYTES
 

@@ -29,7 +29,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from zope.interface import implementer
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.connect.certificate_parsing import extension, read_certificate, read_request, uris_of
 from txconsul.connect.intermediate_certificates import check_intermediate
 from txconsul.connect.signing import authority_name

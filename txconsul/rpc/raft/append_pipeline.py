@@ -20,7 +20,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.link_limits import LOST_SECONDS, SLOWEST_RATE

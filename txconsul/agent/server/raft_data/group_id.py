@@ -17,7 +17,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel, in_background
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 from txconsul.consensus import Consensus
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.methods.operator import status

@@ -1,10 +1,10 @@
-"""Tests for L{txconsul.backoff}."""
+"""Tests for L{txconsul.basics.backoff}."""
 
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.backoff import Backoff
+from txconsul.basics.backoff import Backoff
 
 
 class BackoffTests(SynchronousTestCase):
