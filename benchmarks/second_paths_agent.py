@@ -23,7 +23,7 @@ from types import CodeType
 from typing import Any, NamedTuple
 
 from txconsul.__main__ import run
-from txconsul.sized_cache import Budget, SizedCache
+from txconsul.basics.sized_cache import Budget, SizedCache
 
 #: If this file is beside its settings, the agent runs on Twisted's reactor. A running agent cannot change it.
 PLAIN_REACTOR = "plain-reactor"

@@ -29,7 +29,6 @@ PACKAGES = {
         "metrics",
         "errors",
         "deprecation",
-        "sized_cache",
         "basics",
         "steps",
     ],

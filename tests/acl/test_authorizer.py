@@ -14,10 +14,10 @@ from txconsul.acl.authorizer import PolicyAuthorizer, authorizer
 from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules, read_stored
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.errors import BadRequest, PermissionDenied
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT, READ_ONLY
 from txconsul.records.acl.objects import ACLPolicy
-from txconsul.sized_cache import Budget, SizedCache
 
 _STRENGTH = ("read", "list", "write", "deny")
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.api.responses import Compressor, json_value
-from txconsul.sized_cache import Budget
+from txconsul.basics.sized_cache import Budget
 
 SETTINGS = SimpleNamespace(common_head=b"", always_pretty=False)
 

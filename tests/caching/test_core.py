@@ -9,6 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from txconsul.basics.sized_cache import ENTRY_BYTES, Budget
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import (
     RETENTION_SECONDS,
@@ -20,7 +21,6 @@ from txconsul.caching.entry import (
     WaitingRequest,
     backoff,
 )
-from txconsul.sized_cache import ENTRY_BYTES, Budget
 
 POLLED = CachedType("polled")
 SIMPLE = CachedType("simple", refreshes=False, blocks=False)

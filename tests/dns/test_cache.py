@@ -13,12 +13,12 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.dns.asking import Asking, many, question, show
 from tests.dns.fuzzing import questions
 from tests.fuzz.target import mutated
+from txconsul.basics.sized_cache import Budget
 from txconsul.dns.authoritative_responses import Responder
 from txconsul.dns.cache import FORMS_MAX, VARIANTS, AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, NXDOMAIN, decode, decode_question
 from txconsul.dns.queries import form_of, split_query
 from txconsul.dns.settings import DNSSettings
-from txconsul.sized_cache import Budget
 
 COOKIE = 10
 

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.dns.asking import Asking, question, responses, show
+from txconsul.basics.sized_cache import Budget
 from txconsul.codec.json import decode as decode_json
 from txconsul.dns.cache import WATCHES_MAX, AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, EDNS, NOERROR, NXDOMAIN, SERVFAIL
@@ -22,7 +23,6 @@ from txconsul.records.catalog.prepared_queries import (
     QueryTemplateOptions,
     ServiceQuery,
 )
-from txconsul.sized_cache import Budget
 
 TEMPLATE = PreparedQueryRequest(
     datacenter="dc1",

@@ -15,6 +15,7 @@ from tests.agent.cluster.secured import ask
 from tests.agent.stored.restarting import RestartingTestCase
 from tests.counting import LineCounter, at_most_lines
 from tests.dns.asking import Asking, CachedAsking, question, responses, show
+from txconsul.basics.sized_cache import Budget
 from txconsul.dns import weights
 from txconsul.dns.message import decode
 from txconsul.dns.settings import DNSSettings
@@ -23,7 +24,6 @@ from txconsul.door.read_responses import ReadResponse, View
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest, ServiceQuery
 from txconsul.records.catalog.services import NodeService, ServiceAddress, Weights
-from txconsul.sized_cache import Budget
 
 WEB = "web.service.consul"
 ONE = {"use_weights": True, "a_record_limit": 1}

@@ -17,6 +17,7 @@ from tests import slow
 from tests.methods.serving import Served, evaluated
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
+from txconsul.basics.sized_cache import ENTRY_BYTES, Budget
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.door.cached_reads import Views
 from txconsul.door.method_registry import Read
@@ -31,7 +32,6 @@ from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.filter import BadExpression
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context, QueryOptions, QuerySource
-from txconsul.sized_cache import ENTRY_BYTES, Budget
 from txconsul.state.db.watches import WOKEN_AT_ONCE
 from txconsul.state.machine import StateMachine
 

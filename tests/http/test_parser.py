@@ -12,11 +12,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.http.reading import LIMIT, READ, REFUSED, Sink, events, get, one_by_one, put, rules
+from txconsul.basics.sized_cache import Budget
 from txconsul.errors import TooLarge
 from txconsul.http import body_reader, parser
 from txconsul.http.parser import RequestReader, Rules
 from txconsul.http.request import BodyRefused, Request, RequestUnreadable
-from txconsul.sized_cache import Budget
 
 #: Chunked bodies that are refused.
 BAD_CHUNKS = {

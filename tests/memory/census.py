@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cache, lru_cache
 from types import CellType, CodeType, FunctionType, MemberDescriptorType, ModuleType
 
-from txconsul.sized_cache import SizedCache
+from txconsul.basics.sized_cache import SizedCache
 from txconsul.testing import MemoryAgent
 from txconsul.testing.clock import _Call
 

@@ -10,12 +10,12 @@ from txconsul.agent.mesh import leaf_certificates
 from txconsul.agent.secure import secured_agent
 from txconsul.agent.timeline import findings, load, recorder
 from txconsul.agent.tokens.remote_token_resolver import TOKENS_BYTES_MIN
+from txconsul.basics.sized_cache import ENTRY_BYTES
 from txconsul.connect import agents_authority, known_datacenters
 from txconsul.metrics.instruments import LABELS_MAX
 from txconsul.net import throttled_log
 from txconsul.records import filter
 from txconsul.serf import dedup_buffer, rejoining
-from txconsul.sized_cache import ENTRY_BYTES
 from txconsul.state import store
 from txconsul.state.catalog import check_history
 from txconsul.state.db import recent_changes

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.vectors import data, load
+from txconsul.basics.sized_cache import Budget
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.door.method_registry import Rule
 from txconsul.door.read_responses import ReadResponse, View
@@ -28,7 +29,6 @@ from txconsul.records.txn import TxnReadRequest, TxnResponse
 from txconsul.rpc_api import replies
 from txconsul.rpc_api.bodies import RecordReply, RequestForm
 from txconsul.rpc_api.methods import CALLED, METHODS, SERVED
-from txconsul.sized_cache import Budget
 
 #: Methods that only the agent or the leader itself calls, or that do not use calls.
 _OWN = {"SystemMetadata.Apply", "Tombstone.Reap", "Snapshot.Save", "Snapshot.Restore"}

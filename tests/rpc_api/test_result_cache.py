@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from txconsul.basics.sized_cache import Budget
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
@@ -20,7 +21,6 @@ from txconsul.rpc_api.bodies import IndexedReply
 from txconsul.rpc_api.methods import CALLED
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache, cached_reply
 from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, encode_changes
-from txconsul.sized_cache import Budget
 from txconsul.steps import finish
 from txconsul.testing import MemoryCluster
 

@@ -20,6 +20,7 @@ from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.listeners.http import http_settings
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.basics.sized_cache import Budget
 from txconsul.dns import message
 from txconsul.dns.server import DNSServer
 from txconsul.door.dispatcher import Door
@@ -29,7 +30,6 @@ from txconsul.errors import NoPathToDatacenter
 from txconsul.http.request import Request
 from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.metrics import Metrics
-from txconsul.sized_cache import Budget
 from txconsul.state.snapshot_restore import load
 from txconsul.state.store import Store
 from txconsul.steps import finish

@@ -13,8 +13,8 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 from txconsul.acl.authorizer import PolicyAuthorizer, authorizer
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_stored
+from txconsul.basics.sized_cache import Held, SizedCache
 from txconsul.records.acl.objects import ACLPolicy
-from txconsul.sized_cache import Held, SizedCache
 
 #: The memory of a cached token without its authorizer.
 TOKEN_BYTES = 500

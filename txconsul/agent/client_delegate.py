@@ -20,6 +20,7 @@ from txconsul.agent.tokens.deleted_tokens import DeletedTokens
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens
+from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus, DoorContext, RequestForwarder
@@ -32,7 +33,6 @@ from txconsul.records.query import Context
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
-from txconsul.sized_cache import Budget
 
 
 class ClientDelegate(ReportingMultiService):

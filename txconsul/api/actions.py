@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.door.agent_context import Parser
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
@@ -21,7 +22,6 @@ from txconsul.metrics.instruments import Counter, Sample
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
-from txconsul.sized_cache import Budget, SizedCache
 from txconsul.steps import Steps
 
 V = TypeVar("V")

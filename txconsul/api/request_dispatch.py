@@ -27,6 +27,7 @@ from txconsul.api.request_target import BadCacheControl, BadQuery, Misdirected, 
 from txconsul.api.route_definition import Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
+from txconsul.basics.sized_cache import Budget
 from txconsul.door.agent_context import Parser
 from txconsul.driver import FairQueue
 from txconsul.errors import ForbiddenAddress, TxconsulError, drop_frames, is_outage
@@ -42,7 +43,6 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.operator.entrances import HTTP
 from txconsul.records.query import Context, FromAddress
 from txconsul.records.secrets import same_secret
-from txconsul.sized_cache import Budget
 from txconsul.steps import Steps, finish
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})

@@ -27,12 +27,12 @@ from txconsul.api.request_target import (
     without_false,
 )
 from txconsul.api.route_definition import Route
+from txconsul.basics.sized_cache import SizedCache
 from txconsul.errors import BadRequest, Forbidden, MethodNotAllowed
 from txconsul.http.response import HTTPResponse
 from txconsul.metrics.instruments import OTHER, Counter, Sample
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.query import Context
-from txconsul.sized_cache import SizedCache
 
 #: The share of the budget for cached calls, and the longest of their targets.
 CACHED_CALLS_SHARE = 1 / 32

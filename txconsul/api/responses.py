@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from txconsul.api.actions import API, RouteCall
 from txconsul.api.request_target import Misdirected, Redirected
 from txconsul.api.settings import HTTPSettings
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.codec import json
 from txconsul.codec.json_pieces import PIECE_BYTES, pieces, weigh, weigh_whole
 from txconsul.door.method_registry import AgentResponse
@@ -24,7 +25,6 @@ from txconsul.http.response import BodySource, HTTPResponse
 from txconsul.http.streaming import slices
 from txconsul.language.duration import SECOND
 from txconsul.records.query import DEFAULT, QueryOptions
-from txconsul.sized_cache import Budget, SizedCache
 
 V = TypeVar("V")
 

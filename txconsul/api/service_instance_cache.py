@@ -11,11 +11,11 @@ from collections.abc import Callable
 
 from msgspec import Raw
 
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.codec import json
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.memory_size import instance_bytes, text_size
-from txconsul.sized_cache import Budget, SizedCache
 
 #: The share of the budget. The instances of a larger service are cached in part.
 INSTANCES_SHARE = 1 / 3

@@ -20,6 +20,7 @@ from random import Random
 
 from msgspec import Struct
 
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.caching.entry import (
     WATCH_INDEX_MIN,
     CachedResponse,
@@ -30,7 +31,6 @@ from txconsul.caching.entry import (
     WaitingRequest,
     backoff,
 )
-from txconsul.sized_cache import Budget, SizedCache
 
 #: The most entries beside those of proxies. Beyond that, the least recently used one is removed. Each may have an open
 #: blocking query at a server.

@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from weakref import ref
 
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.dns.address_answers import AddressAnswers
 from txconsul.dns.authoritative_responses import DNSSubject
 from txconsul.dns.catalog_lookups import IDoor, Instances, Read
 from txconsul.dns.message import HEADER_BYTES, QUESTION_POINTER, RECORD_FIELDS, SRV
 from txconsul.dns.queries import DNSQuery, Form, lower_question
 from txconsul.door.read_responses import View
-from txconsul.sized_cache import Budget, SizedCache
 
 #: Responses in random order that are kept for one question and form.
 VARIANTS = 16

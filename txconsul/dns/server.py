@@ -23,6 +23,7 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.basics.sized_cache import Budget
 from txconsul.dns.address_answers import ADDRESS_BYTES
 from txconsul.dns.authoritative_responses import DNSSubject, Responder, refusal
 from txconsul.dns.cache import AnswerCache, CachedQuestion
@@ -60,7 +61,6 @@ from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.operator.entrances import DNS, OWN_TOKEN
 from txconsul.records.query import Context
-from txconsul.sized_cache import Budget
 
 #: Open TCP connections: each needs a file descriptor.
 CONNECTIONS_MAX = 1024

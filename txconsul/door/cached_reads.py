@@ -21,6 +21,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.codec import typed_msgpack
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.read_responses import OUTDATED, ROW_BYTES, Generation, Needs, ReadResult, View
@@ -28,7 +29,6 @@ from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
-from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.watches import Key, Watches
 from txconsul.steps import Steps
 

@@ -18,6 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.acl.token_uses import TokenUses
+from txconsul.basics.sized_cache import Budget
 from txconsul.door.agent_context import AgentContext, AgentIntrospection, require_part
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse, T, View
@@ -29,7 +30,6 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.query import ITSELF, Context
 from txconsul.serf.coordinate import ORIGIN
-from txconsul.sized_cache import Budget
 
 #: Calls a method of the door: C{(method, request, context)}; see L{ICaller.call<txconsul.interfaces.ICaller.call>}.
 Ask = Callable[[str, object, Context], Any]

@@ -13,8 +13,8 @@ from weakref import ref
 import msgspec
 from twisted.internet.defer import Deferred
 
+from txconsul.basics.sized_cache import Budget
 from txconsul.records.memory_size import text_size
-from txconsul.sized_cache import Budget
 from txconsul.state.db.watches import Wait
 
 if TYPE_CHECKING:

@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import NextHop
 from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied, drop_frames
@@ -26,7 +27,6 @@ from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken, expires
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
 from txconsul.records.query import Context
 from txconsul.records.secrets import same_secret
-from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
 

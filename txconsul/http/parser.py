@@ -24,9 +24,9 @@ from typing import Any
 import httptools
 from msgspec import Struct
 
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.http.body_reader import CHUNKED, BodyReader
 from txconsul.http.request import BodyRefused, BodySink, BodyTooLarge, Head, Request, RequestUnreadable
-from txconsul.sized_cache import Budget, SizedCache
 
 #: Consul's C{http_config.max_header_bytes} if it is unset, 0 or negative: Go's DefaultMaxHeaderBytes.
 HEADER_BYTES_MAX_DEFAULT = 1 << 20

@@ -15,6 +15,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.basics.sized_cache import Budget
 from txconsul.errors import Cancelled, TooManyRequests, TxconsulError
 from txconsul.http.connection import HTTPConnection
 from txconsul.http.connection_time_limits import TimeLimits
@@ -29,7 +30,6 @@ from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.transport import TLSTransport
 from txconsul.records.operator.entrances import CONNECTIONS
-from txconsul.sized_cache import Budget
 from txconsul.steps import SLICE_SECONDS
 
 if TYPE_CHECKING:

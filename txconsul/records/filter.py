@@ -22,6 +22,7 @@ from operator import attrgetter
 from typing import Any, TypeVar
 from weakref import ref
 
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.language.bexpr_grammar import And, BadExpression, Expression, Match, Not, Operator, parse
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import NumError
@@ -31,7 +32,6 @@ from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind
 from txconsul.records.filter_fields import Selectable, selectable_fields
-from txconsul.sized_cache import Budget, SizedCache
 
 #: Characters of an expression. It is part of a URL, and proxies allow no longer ones.
 TEXT_MAX = 8 * 1024

@@ -16,6 +16,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul import errors
+from txconsul.basics.sized_cache import Budget
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.door_context import NextHop
@@ -48,7 +49,6 @@ from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_messag
 from txconsul.rpc_api.remote_requests import RemoteRequest
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache, cached_reply
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
-from txconsul.sized_cache import Budget
 from txconsul.steps import Steps, finish
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).

@@ -16,6 +16,7 @@ from weakref import ref
 from msgspec import Struct
 from msgspec.structs import replace
 
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.json_pieces import PIECE_BYTES
 from txconsul.door.cached_reads import VIEW_BYTES, request_bytes, without_options
@@ -29,7 +30,6 @@ from txconsul.records.query import ReadRequest
 from txconsul.rpc_api.bodies import IndexedReply
 from txconsul.rpc_api.methods import CALLED
 from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, SHORT_MANIFEST_BYTES, entries, is_manifest, part_at
-from txconsul.sized_cache import Budget, SizedCache
 from txconsul.steps import Steps, finish
 
 #: The longest manifest that is sent with a request.

@@ -12,9 +12,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.busy import make_busy, overload_of, query
-from txconsul import sized_cache
 from txconsul.api import request_dispatch
 from txconsul.api.overload import ABANDONED_MIN, PRESSURE_SECONDS
+from txconsul.basics import sized_cache
 from txconsul.dns.message import NXDOMAIN, SERVFAIL, read_rcode
 from txconsul.dns.pending_queries import (
     CROWDED_QUERIES,

@@ -13,13 +13,13 @@ from tests.agent.damage import disk_agents
 from tests.agent.lifecycle.one_agent import OneAgentTestCase
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from tests.storage.held_worker import HeldWorker
-from txconsul import sized_cache
 from txconsul.agent.full_collection import UNHANDLED_SECONDS
 from txconsul.agent.lifecycle import installation, startup
 from txconsul.agent.lifecycle.graceful_leave import LEAVE_SECONDS
 from txconsul.agent.lifecycle.parts import serving
 from txconsul.agent.logs import syslog
 from txconsul.agent.monitoring import long_turns
+from txconsul.basics import sized_cache
 from txconsul.errors import TxconsulError
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC

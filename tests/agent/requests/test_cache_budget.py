@@ -5,10 +5,10 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
+from txconsul.basics.sized_cache import CLIENT_BYTES, SERVER_BYTES, SERVER_BYTES_PER_INSTANCE
 from txconsul.methods.catalog.reads import health_service_nodes
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.sized_cache import CLIENT_BYTES, SERVER_BYTES, SERVER_BYTES_PER_INSTANCE
 from txconsul.testing import MemoryCluster
 
 ROOT = "10000000-0000-4000-8000-000000000001"

@@ -9,9 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.requests import long_replies
 from txconsul.agent.requests.long_replies import LONG_ROWS, LOOK_SECONDS, LongReplies
+from txconsul.basics.sized_cache import Budget
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.driver import TimeSlicer
-from txconsul.sized_cache import Budget
 from txconsul.steps import Steps
 from txconsul.testing import MemoryCluster
 

@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.configuring import host_info
 from tests.methods.serving import Served
 from txconsul.agent.requests.routing import Routing
+from txconsul.basics.sized_cache import Budget
 from txconsul.configuration import agent_flags, load
 from txconsul.door.door_context import NextHop
 from txconsul.errors import NoKnownServers, NoPathToDatacenter, ServerUnreachable
@@ -29,7 +30,6 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, UserEventReceived
 from txconsul.serf.server_members import server_of
-from txconsul.sized_cache import Budget
 from txconsul.storage.disk_thread import Inline
 
 AT = Context()

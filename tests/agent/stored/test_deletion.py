@@ -15,6 +15,7 @@ from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.response_format import item_key
 from txconsul.agent.stored.responses import MESH, StoredResponses
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
+from txconsul.basics.sized_cache import Budget
 from txconsul.caching.entry import FetchLimits
 from txconsul.dns.catalog_lookups import DNS_SOURCE
 from txconsul.door.read_responses import ReadResponse
@@ -22,7 +23,6 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.sized_cache import Budget
 from txconsul.testing.cache_disk import CacheDisk
 
 HEALTH = "Health.ServiceNodes"

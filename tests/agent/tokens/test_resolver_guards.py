@@ -28,6 +28,7 @@ from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResol
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import TokenPermissions
 from txconsul.agent.tokens.token_use_sender import TokenUseSender
+from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse
@@ -37,7 +38,6 @@ from txconsul.language.go.time import pack_time
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import ACLTokenResponse
 from txconsul.serf.server_members import CACHED_TOKENS, TOKEN_USE
-from txconsul.sized_cache import Budget
 
 SETTINGS = ACL(
     enabled=True,

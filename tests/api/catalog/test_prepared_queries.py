@@ -15,11 +15,11 @@ from txconsul.api.catalog.prepared_queries import _instance_json
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.api.service_instance_cache import RenderedInstances
+from txconsul.basics.sized_cache import Budget
 from txconsul.http.response import HTTPResponse
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.sized_cache import Budget
 
 
 class QueryTests(SynchronousTestCase):

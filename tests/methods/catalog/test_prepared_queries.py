@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries
 from tests.methods.serving import Served
 from tests.state.random_templates import formula_of_height, pattern_of_height
+from txconsul.basics.sized_cache import Budget
 from txconsul.door.instance_selection import Selections, select
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import TimeSlicer
@@ -38,7 +39,6 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions, QuerySource
-from txconsul.sized_cache import Budget
 from txconsul.state.query_template import QueryTemplate
 from txconsul.steps import finish
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.environment import Environment
 from txconsul.agent.reloadable import Change, Part
+from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
@@ -19,7 +20,6 @@ from txconsul.load import Load
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.host_names import datagram_address
 from txconsul.net.lookups import look_up
-from txconsul.sized_cache import Budget
 
 #: The default port of DNS servers.
 DNS_PORT = 53

@@ -32,6 +32,7 @@ from txconsul.agent.mesh.stored_leaves import StoredLeaves
 from txconsul.agent.mesh.trusted_keys import TrustedKeys
 from txconsul.agent.timers import cancel
 from txconsul.basics.backoff import Backoff
+from txconsul.basics.sized_cache import Budget, Held, SizedCache
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, uris_of
 from txconsul.connect.leaf_renewal import URGENT_SHARE, Leaf, RequestLeaf
 from txconsul.door.blocking_query import FIRST_VALUE_SECONDS
@@ -50,7 +51,6 @@ from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
-from txconsul.sized_cache import Budget, Held, SizedCache
 from txconsul.steps import Steps
 
 #: A service's certificate is renewed for this long after its last use.

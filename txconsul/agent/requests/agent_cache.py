@@ -31,6 +31,7 @@ from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
+from txconsul.basics.sized_cache import Budget
 from txconsul.caching.core import ENTRIES_MAX, Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import (
     CachedResponse,
@@ -59,7 +60,6 @@ from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteReques
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions, ReadRequest
-from txconsul.sized_cache import Budget
 
 #: Seconds that a background fetch waits for a change before it is repeated.
 FETCH_SECONDS = 600

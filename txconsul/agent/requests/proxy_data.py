@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 
 from txconsul.agent.requests.streamed_requests import may_stream, subscription_key
+from txconsul.basics.sized_cache import Budget
 from txconsul.caching.entry import CacheEntry
 from txconsul.methods.catalog.reads import health_service_nodes
 from txconsul.rpc_api.result_cache import cached_reply, result_key
-from txconsul.sized_cache import Budget
 from txconsul.steps import Steps
 
 #: Keys, each with the name of its cache.

@@ -16,6 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
+from txconsul.basics.sized_cache import Budget
 from txconsul.caching.single_flight import (
     CancelQuery,
     DeliverShared,
@@ -36,7 +37,6 @@ from txconsul.language.duration import SECOND
 from txconsul.methods.all_methods import METHODS
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.deadlines import CallDeadlines
-from txconsul.sized_cache import Budget
 from txconsul.steps import Steps
 
 #: The shortest wait time in a request; zero would mean the default.

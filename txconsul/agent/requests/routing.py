@@ -16,6 +16,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.recent_user_events import is_new_leader
 from txconsul.agent.requests.leader_checks import LeaderChecks
 from txconsul.agent.requests.long_replies import LongReplies
+from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import Read
 from txconsul.driver import Driver, TimeSlicer
@@ -44,7 +45,6 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.serf.server_members import ServerParts, server_of
-from txconsul.sized_cache import Budget
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:

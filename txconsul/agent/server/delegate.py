@@ -43,6 +43,7 @@ from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.token_usage import TokenUsage
+from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.door_context import Ask, RequestForwarder
@@ -62,7 +63,6 @@ from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.raft.decoding import RaftHeader
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
-from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
 
 

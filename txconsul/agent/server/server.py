@@ -32,6 +32,7 @@ from txconsul.agent.snapshots.spared_archives import record_after_restore
 from txconsul.agent.timers import ReportingMultiService, cancel
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResolver
+from txconsul.basics.sized_cache import Budget
 from txconsul.consensus import Consensus, Observer
 from txconsul.consensus.entry_times import EntryTimes
 from txconsul.consensus.read_indexes import Leaders, ReadIndexes
@@ -73,7 +74,6 @@ from txconsul.records.raft.status import ServerIdentity
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.server_members import ServerParts
-from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
 
 if TYPE_CHECKING:

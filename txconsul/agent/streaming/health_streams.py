@@ -22,6 +22,7 @@ from txconsul.agent.pools.recent_user_events import is_new_leader
 from txconsul.agent.requests.expected_watches import ExpectedWatches
 from txconsul.agent.requests.streamed_requests import may_stream, subscription_key
 from txconsul.agent.streaming.subscription import Shared, Subscription
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import NextHop, RequestForwarder
@@ -37,7 +38,6 @@ from txconsul.records.query import Context
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
-from txconsul.sized_cache import Budget, SizedCache
 from txconsul.steps import Steps
 from txconsul.storage.disk_thread import Worker
 

@@ -19,6 +19,7 @@ from txconsul.agent.requests.streamed_requests import may_stream, subscription_k
 from txconsul.agent.streaming.health_streams import HealthStreams
 from txconsul.agent.streaming.remote_connections import RemoteConnections
 from txconsul.agent.streaming.subscription import Response, without_instances
+from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.forwarding import SUBSCRIPTION_SOURCE
@@ -30,7 +31,6 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context, FromAgent
 from txconsul.rpc.dialer import Dialer
 from txconsul.serf.server_members import ServerParts
-from txconsul.sized_cache import Budget
 from txconsul.storage.disk_thread import Worker
 
 #: Seconds for which an event may arrive later than the response of a blocking query for the same change.

@@ -26,6 +26,7 @@ from txconsul.agent.requests.expected_watches import RETURN_SECONDS
 from txconsul.agent.streaming.instances import StreamedInstances
 from txconsul.agent.streaming.selection import Selection, selection_key
 from txconsul.agent.timers import cancel
+from txconsul.basics.sized_cache import Budget
 from txconsul.caching.entry import WATCH_INDEX_MIN, limit_wait
 from txconsul.door.forwarding import CACHE_SOURCE, SUBSCRIPTION_SOURCE, WATCHING_SOURCES
 from txconsul.door.long_reads import STEP_ROWS
@@ -38,7 +39,6 @@ from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context
 from txconsul.serf.server_members import ServerParts
-from txconsul.sized_cache import Budget
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:

@@ -10,9 +10,9 @@ from uuid import UUID
 
 from twisted.internet.defer import Deferred
 
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.memory_size import memory_size
-from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
 
 R = TypeVar("R", ACLPolicy, ACLRole)

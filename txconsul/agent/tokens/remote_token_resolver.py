@@ -32,6 +32,7 @@ from txconsul.agent.tokens.link_cache import SECONDS_MIN
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions
 from txconsul.agent.tokens.token_fetcher import ANY_SERVER, TokenFetcher, is_refusal
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import Ask
@@ -53,7 +54,6 @@ from txconsul.records.acl.requests import ACLTokenResponse
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import QueryOptions
 from txconsul.records.secrets import same_secret
-from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
 

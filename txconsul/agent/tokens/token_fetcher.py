@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.tokens.cached_token import OriginalToken, TokenLinks, digest_of
 from txconsul.agent.tokens.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, usual_forms
+from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
@@ -24,7 +25,6 @@ from txconsul.records.acl.requests import (
     ACLTokenGetRequest,
 )
 from txconsul.records.query import Context, QueryOptions
-from txconsul.sized_cache import Budget
 from txconsul.state.db.uuid_keys import digits
 
 if TYPE_CHECKING:

@@ -8,6 +8,7 @@ import math
 from collections.abc import Mapping
 from typing import Annotated
 
+from txconsul.basics.sized_cache import CLIENT_BYTES, SERVER_BYTES
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.setting_declaration import (
     Networks,
@@ -26,7 +27,6 @@ from txconsul.configuration.setting_declaration import (
 from txconsul.configuration.value_types import STRING, UINT32, BlockKind, BlockList
 from txconsul.language.go.quote import quote
 from txconsul.records.txn import DATA_BYTES, TXN_OPS, TXN_OPS_MAX
-from txconsul.sized_cache import CLIENT_BYTES, SERVER_BYTES
 
 #: A summary of RPC calls that is left out unless a filter names it.
 _RPC_SUMMARY = "rpc.server.call"

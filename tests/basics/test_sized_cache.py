@@ -1,4 +1,4 @@
-"""Tests for L{txconsul.sized_cache}."""
+"""Tests for L{txconsul.basics.sized_cache}."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.sized_cache import ENTRY_BYTES, EVICTIONS_MAX, OFFERS_PER_REPLACEMENT, Budget, SizedCache
+from txconsul.basics.sized_cache import ENTRY_BYTES, EVICTIONS_MAX, OFFERS_PER_REPLACEMENT, Budget, SizedCache
 
 #: An entry of this size takes 1,000 bytes.
 SIZE = 1000 - ENTRY_BYTES
