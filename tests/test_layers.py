@@ -28,7 +28,6 @@ PACKAGES = {
         "interfaces",
         "metrics",
         "errors",
-        "deprecation",
         "basics",
         "steps",
     ],

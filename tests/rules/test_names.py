@@ -103,7 +103,7 @@ class NamesTests(SynchronousTestCase):
                 try:
                     _find(name)
                 except (ImportError, AttributeError, KeyError) as error:
-                    self.fail(f"keep {name} working, with txconsul/deprecation.py if it was renamed: {error!r}")
+                    self.fail(f"keep {name} working, with txconsul/basics/former_names.py if it was renamed: {error!r}")
 
     def test_classes(self) -> None:
         """Different classes have different names, so that a search or a traceback says which one is meant."""

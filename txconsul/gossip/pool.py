@@ -22,7 +22,7 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.deprecation import FormerName
+from txconsul.basics.former_names import FormerName
 from txconsul.driver import Driver
 from txconsul.errors import Unavailable
 from txconsul.gossip.files import KeyringFile, SnapshotFile

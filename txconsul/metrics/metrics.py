@@ -21,8 +21,8 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from zope.interface import implementer
 
+from txconsul.basics.former_names import FormerName
 from txconsul.codec.json import PlainMap, to_plain
-from txconsul.deprecation import FormerName
 from txconsul.interfaces import IMetricSink
 from txconsul.metrics.entrances import Entrances
 from txconsul.metrics.instruments import (

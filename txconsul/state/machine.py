@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 from zope.interface import implementer
 
-from txconsul.deprecation import FormerName
+from txconsul.basics.former_names import FormerName
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import IStateMachine
 from txconsul.records.command import IGNORABLE, Command

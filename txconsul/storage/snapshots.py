@@ -29,8 +29,8 @@ from twisted.internet.defer import Deferred, fail
 from twisted.logger import Logger
 from zope.interface import implementer
 
+from txconsul.basics.former_names import FormerName
 from txconsul.codec import gomsgpack, json
-from txconsul.deprecation import FormerName
 from txconsul.errors import BadRequest, Corrupt
 from txconsul.interfaces import ILogStore, ISnapshotSink, ISnapshotStore
 from txconsul.records.operator.snapshot import SnapshotMeta

@@ -25,7 +25,7 @@ from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFact
 from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
 
-from txconsul.deprecation import FormerName
+from txconsul.basics.former_names import FormerName
 from txconsul.interfaces import INetwork
 from txconsul.language.endpoint_strings import parse_datagrams, parse_description
 from txconsul.language.host_port import PORT_MAX

@@ -2,7 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.deprecation import FormerName
+from txconsul.basics.former_names import FormerName
 from txconsul.gossip import GossipPool
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import MemoryNetwork
