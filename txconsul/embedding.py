@@ -46,7 +46,7 @@ from txconsul.language.host_port import join_address
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.nested_reactor import NestedReactor
-from txconsul.process import stop_once
+from txconsul.process.own_process import stop_once
 from txconsul.runner import give_to_user, process_status
 from txconsul.system.ports import PortReservation
 

@@ -19,7 +19,7 @@ from typing import Any
 from twisted.application.service import IProcess
 
 from txconsul.net.interfaces import IReactor
-from txconsul.process import stop_once
+from txconsul.process.own_process import stop_once
 
 #: The most seconds for which the command of a daemon waits. Some agents open their ports only when a server responds.
 START_SECONDS = 15

@@ -48,7 +48,7 @@ from txconsul.language.go.flags import FlagError, HelpRequested, UnknownFlag, de
 from txconsul.language.go.quote import quote
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.interfaces import global_reactor
-from txconsul.process import handle_signals, limit_exit, monotonic
+from txconsul.process.own_process import handle_signals, limit_exit, monotonic
 from txconsul.runner import give_to_user, process_status
 from txconsul.system.signals import hold_signals
 

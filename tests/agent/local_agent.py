@@ -17,10 +17,10 @@ from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.registrations import Registrations
 from txconsul.agent.local.running_checks import CheckLimits, RunningChecks
-from txconsul.children import CannotStartProgram
 from txconsul.door.agent_context import AgentContext
 from txconsul.metrics.entrances import Entrance
 from txconsul.net.dialing import OutgoingTLS
+from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService

@@ -24,8 +24,8 @@ from txconsul.agent.remote_exec import (
     Pieces,
     RemoteExec,
 )
-from txconsul.children import CannotStartProgram
 from txconsul.errors import LeadershipLost, PermissionDenied, RemoteError, RetryElsewhere
+from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest

@@ -32,7 +32,7 @@ from tests.real.faults import Faults
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
-from txconsul.process import monotonic
+from txconsul.process.own_process import monotonic
 from txconsul.testing.linearizability import History, check
 
 #: Of each kind.

@@ -64,7 +64,7 @@ class SignalTests(ProcessTestCase):
 
     def test_hangingThread(self):
         """A thread that never ends does not keep the process."""
-        code = "import threading, txconsul.process; txconsul.process.EXIT_SECONDS = 2\n"
+        code = "import threading, txconsul.process.own_process; txconsul.process.own_process.EXIT_SECONDS = 2\n"
         code += "threading.Thread(target=threading.Event().wait).start()\n"
         for program in PROGRAMS[:2]:
             process = self.run_after(code, program)

@@ -24,7 +24,7 @@ from txconsul.agent.garbage_collector import GarbageCollector, configure_collect
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.agent.pools.tags import BUILD
 from txconsul.language.duration import SECOND
-from txconsul.process import notify, raise_file_limit
+from txconsul.process.own_process import notify, raise_file_limit
 from txconsul.records.raft.status import ProcessLimits
 from txconsul.system.control_groups import process_limits
 from txconsul.system.processes import usable_file_limit

@@ -26,7 +26,6 @@ from twisted.logger import Logger
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, Start
 from txconsul.agent.timers import cancel, in_background
-from txconsul.children import CannotStartProgram
 from txconsul.codec import json
 from txconsul.door.method_registry import call_method
 from txconsul.errors import PermissionDenied, TxconsulError, drop_frames
@@ -34,6 +33,7 @@ from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.methods.kv import keys
 from txconsul.metrics.jobs import NoJob
+from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context, QueryOptions

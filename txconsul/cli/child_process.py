@@ -6,8 +6,8 @@ import signal
 import sys
 from collections.abc import Mapping, Sequence
 
-from txconsul.children import input_file
 from txconsul.cli.interrupts import Interrupted, Interruptions
+from txconsul.process.child_processes import input_file
 
 if sys.platform == "win32":
     from txconsul.cli.windows.child import WindowsChild as Child

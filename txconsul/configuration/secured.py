@@ -10,7 +10,6 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration.addresses import ListenAddress
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.host.info import HostInfo
@@ -26,6 +25,7 @@ from txconsul.configuration.protection_file import decode_record
 from txconsul.configuration.sections.transports import DEFAULT_TRANSPORT, FEDERATION_KEY
 from txconsul.configuration.sources import MergedSources
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.process.child_processes import INVITATION_VARIABLE
 
 _HTTPS_PORT = 8501
 _LOOPBACK = "127.0.0.1"

@@ -21,12 +21,12 @@ from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.lifecycle.startup import agent_service
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.unsupported_settings import check
-from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration import AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.language.duration import SECOND
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
 from txconsul.net.memory import MemoryNetwork
+from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.storage.named_files import FilesInMemory

@@ -24,7 +24,7 @@ from twisted.protocols.basic import LineReceiver
 from twisted.python.failure import Failure
 
 from txconsul.net.interfaces import IReactor, global_reactor
-from txconsul.process import monotonic, stop_once
+from txconsul.process.own_process import monotonic, stop_once
 from txconsul.testing.real_server import TestServer
 
 #: Seconds between two requests to a server.

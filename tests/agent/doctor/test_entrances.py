@@ -16,12 +16,12 @@ from tests.dns.asking import question
 from tests.xds.envoy import Envoy
 from tests.xds.reading import pieces
 from txconsul.agent.local import check_settings
-from txconsul.children import CannotStartProgram
 from txconsul.dns.message import SERVFAIL, read_rcode
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.methods.operator.doctor.entrances import RATE_LIMITED
 from txconsul.net.http.client import request
+from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.operator.entrances import FAILING_REQUESTS
 from txconsul.records.txn import DATA_BYTES
 from txconsul.xds.envoy_protobuf import LISTENER

@@ -12,9 +12,9 @@ from tests.agent.secure.operated import OperatedTestCase
 from txconsul.agent.lifecycle.parts.secured import _reachable
 from txconsul.agent.lifecycle.startup import log_file
 from txconsul.agent.secure.renewal import VERSION_TAG
-from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration.addresses import ListenAddress
 from txconsul.configuration.own_files import LISTENERS_FILE, SECURED_AGENT_FILE
+from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.serf.keyring_tag import RING_TAG
 
 

@@ -16,11 +16,11 @@ from txconsul.agent.secure.given_invitation import check_invitation, is_of_own_c
 from txconsul.agent.secure.identity import admitted_node_id
 from txconsul.agent.secure.secured_agent import RENEW_SECONDS, SecuredAgent
 from txconsul.agent.secure.state_copy import StateCopy
-from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE, PROTECTION_FILE, SECURED_AGENT_FILE
 from txconsul.configuration.protection_file import ProtectionRecord
 from txconsul.connect.agents_authority import credentials_for, fingerprint, with_new_root
 from txconsul.leader.secure.removal import removed_key
+from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.records.secure.cluster import (
     DATACENTER,
     SERVER,

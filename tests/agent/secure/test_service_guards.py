@@ -28,7 +28,6 @@ from txconsul.agent.secure.default_tokens import DefaultTokenGuard
 from txconsul.agent.secure.renewal import CHECK_SECONDS, REFUSED_SECONDS, VERSION_TAG, CredentialsRenewal
 from txconsul.agent.secure.unused_invitation import report_unused_invitation
 from txconsul.agent.tokens.agent_tokens import AgentTokens
-from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.connect.agents_authority import fingerprint
 from txconsul.connect.known_datacenters import report_of
@@ -37,6 +36,7 @@ from txconsul.door.token_resolver import ACLNotFound, RootDenied
 from txconsul.errors import BadRequest, ConfigurationError, DiskFull, NoLeader, Unavailable
 from txconsul.leader.secure.failure_limit import BURST
 from txconsul.leader.secure.removal import removed_key
+from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.acl.requests import ACLAuthorizationResponse, ACLTokenResponse
 from txconsul.records.secure.cluster import CLIENT, DATACENTER, SERVER, KnownDatacenter, ServerAddresses, encode

@@ -13,7 +13,6 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.children import CannotStartProgram, start_program
 from txconsul.cli.api_client import APIRequest, APIResponse
 from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Failed
@@ -21,6 +20,7 @@ from txconsul.cli.commands.watch import CursorFile, follow
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
+from txconsul.process.child_processes import CannotStartProgram, start_program
 from txconsul.watches.change_detection import ChangeDetector, Cursor, WatchUpdate
 from txconsul.watches.plan import parse
 

@@ -23,8 +23,8 @@ from zope.interface import implementer
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.timers import cancel
 from txconsul.basics.backoff import Backoff
-from txconsul.children import signal_group, start_program
 from txconsul.net.interfaces import IReactor
+from txconsul.process.child_processes import signal_group, start_program
 from txconsul.system.processes import open_process
 
 #: Bytes of output that are read at once.

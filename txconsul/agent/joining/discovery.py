@@ -18,12 +18,12 @@ from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, forma
 from txconsul.agent.joining.auto_join_settings import parse as parse_settings
 from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.agent.monitoring.debug_config import without_secrets
-from txconsul.children import CannotStartProgram
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
 from txconsul.language.credentials import hide_credentials
 from txconsul.plugins import PluginError
+from txconsul.process.child_processes import CannotStartProgram
 from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut
 from txconsul.system.files import unnamed_file
 

@@ -17,11 +17,11 @@ from base64 import b64encode
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from txconsul.children import CannotStartProgram, signal_group, start_program
 from txconsul.errors import mask_secrets
 from txconsul.language.credentials import hide_credentials
 from txconsul.language.host_port import join_address
 from txconsul.language.text_file_decoding import BadText, decode_text
+from txconsul.process.child_processes import CannotStartProgram, signal_group, start_program
 from txconsul.system.authorities import system_authorities
 from txconsul.system.files import unnamed_file
 

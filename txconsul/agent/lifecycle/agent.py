@@ -51,7 +51,7 @@ from txconsul.driver import TimeSlicer
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import Job
-from txconsul.process import PidFile
+from txconsul.process.own_process import PidFile
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:

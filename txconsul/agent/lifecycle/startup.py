@@ -32,7 +32,7 @@ from txconsul.interfaces import INetwork
 from txconsul.language.file_contents import without_file_contents
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
-from txconsul.process import stop_once
+from txconsul.process.own_process import stop_once
 from txconsul.storage.file_system import FileDenied
 from txconsul.system.host import ID_FILES, machine_id
 from txconsul.system.memory import map_large_blocks

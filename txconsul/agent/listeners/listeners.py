@@ -51,7 +51,7 @@ from txconsul.load import Load
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.tls.contexts import RenewableOptions, wrap
-from txconsul.process import CannotStart
+from txconsul.process.own_process import CannotStart
 from txconsul.records.operator import entrances
 from txconsul.records.operator.doctor import RequestCounts
 

@@ -29,12 +29,12 @@ from txconsul.agent.checks.ttl import TTLCheck
 from txconsul.agent.local.first_runs import FirstRuns
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.stored_tokens import TokenTrier
-from txconsul.children import CannotStartProgram
 from txconsul.errors import InvalidRequest
 from txconsul.following import ServersBack
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.entrances import Entrance
+from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.catalog.services import CheckType
 from txconsul.records.health import PASSING, HealthCheck
 from txconsul.records.operator.entrances import FAULT

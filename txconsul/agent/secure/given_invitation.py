@@ -7,10 +7,10 @@ import re
 from collections.abc import Mapping
 
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp
-from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import fingerprint
 from txconsul.errors import mask_secrets
+from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.records.secure.cluster import CLIENT, DATACENTER
 from txconsul.records.secure.invitation import Invitation, parse_invitation
 

@@ -42,7 +42,7 @@ from txconsul.net.lookups import names_of_members
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates
 from txconsul.net.tls.contexts import RenewableOptions, TLSLimits, server_options
-from txconsul.process import CannotStart
+from txconsul.process.own_process import CannotStart
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import Peering
 from txconsul.records.query import Context

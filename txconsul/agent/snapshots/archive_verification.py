@@ -23,9 +23,9 @@ from typing import BinaryIO, NamedTuple
 import msgpack
 import msgspec
 
-from txconsul.children import signal_group, start_program
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
 from txconsul.errors import Corrupt, TxconsulError
+from txconsul.process.child_processes import signal_group, start_program
 from txconsul.records.command import Command
 
 #: The time limit of a trial restore, in seconds.

@@ -6,7 +6,6 @@ import signal
 import subprocess
 import threading
 
-from txconsul.children import CannotStartProgram
 from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.child_process import Child, exit_message, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -17,6 +16,7 @@ from txconsul.cli.locks import EXPIRED, CommandLock, command_lock
 from txconsul.client.errors import ClientError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, INT, STRING, Flag
+from txconsul.process.child_processes import CannotStartProgram
 
 #: The exit status for a program that failed, with -child-exit-code.
 _PROGRAM_FAILED = 2

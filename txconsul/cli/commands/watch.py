@@ -7,7 +7,6 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 
-from txconsul.children import CannotStartProgram
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.child_process import exit_message, run_child, shell_words
@@ -20,6 +19,7 @@ from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible, s
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.go.strconv import parse_bool
 from txconsul.net.os_errors import file_error
+from txconsul.process.child_processes import CannotStartProgram
 from txconsul.system.files import sync
 from txconsul.watches.change_detection import BadResponse, ChangeDetector, Cursor, WatchUpdate
 from txconsul.watches.plan import AGENT_TYPES, BadWatch, Plan, parse

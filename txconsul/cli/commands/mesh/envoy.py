@@ -225,7 +225,7 @@ def _ready_address(call: Call, kind: str) -> SocketAddress | None:
 
 def _exec_envoy(call: Call, text: str) -> None:
     """Replace this process with Envoy. Its configuration has a token, so it comes in a file without a name."""
-    from txconsul.children import input_file
+    from txconsul.process.child_processes import input_file
 
     program = call.flags["envoy-binary"] or "envoy"
     options = call.rest

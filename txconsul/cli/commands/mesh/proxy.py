@@ -122,7 +122,7 @@ def _run_proxy(call: Call, id: str, settings: BuiltinProxySettings | None) -> No
     from txconsul.agent.logs.formatting import start_logging
     from txconsul.net.direct import DirectNetwork
     from txconsul.net.interfaces import global_reactor
-    from txconsul.process import handle_signals, monotonic, raise_file_limit
+    from txconsul.process.own_process import handle_signals, monotonic, raise_file_limit
     from txconsul.proxy.local_agent import ProxyAgent
     from txconsul.proxy.proxy import BuiltinProxy
     from txconsul.proxy.registration import SelfRegistration

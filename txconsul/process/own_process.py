@@ -19,10 +19,10 @@ from twisted.internet.error import ReactorNotRunning
 from twisted.internet.interfaces import IReactorCore, IReactorTime
 from twisted.logger import Logger
 
-from txconsul.children import set_child_file_limit
 from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IReactor
 from txconsul.net.unix_sender import UnixSender
+from txconsul.process.child_processes import set_child_file_limit
 from txconsul.system.processes import best_file_limit, file_limit, set_file_limit
 from txconsul.system.signals import exit_within, raise_held_signals
 

@@ -13,8 +13,14 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul import children
-from txconsul.children import CannotStartProgram, input_file, is_group_running, signal_group, start_program
+from txconsul.process import child_processes
+from txconsul.process.child_processes import (
+    CannotStartProgram,
+    input_file,
+    is_group_running,
+    signal_group,
+    start_program,
+)
 from txconsul.system import IS_LINUX
 from txconsul.system.processes import open_process
 
@@ -29,13 +35,13 @@ class ProgramTests(SynchronousTestCase):
 
     def test_fileLimit(self) -> None:
         """Programs get the limit that is kept for them, their words and all variables."""
-        self.patch(children, "_file_limit", 77)
+        self.patch(child_processes, "_file_limit", 77)
         self.assertEqual(self.said("sh", "-c", 'ulimit -S -n; echo "$@"', "x", "a b", "$HOME"), "77\na b $HOME")
         self.assertEqual(self.said("printenv", "a.b", "c", **{"a.b": "1 2", "c": "3"}), "1 2\n3")
 
     def test_unusualNames(self) -> None:
         """No name of a program or variable is taken for an assignment or option, and the path needs no other tools."""
-        self.patch(children, "_file_limit", 77)
+        self.patch(child_processes, "_file_limit", 77)
         directory = Path(self.mktemp()).resolve()
         directory.mkdir()
         for name in ("plain", "a=b", "-i", "-a=b"):
@@ -45,7 +51,7 @@ class ProgramTests(SynchronousTestCase):
 
     def test_equalsSign(self) -> None:
         """A script with C{=} in its path runs, with the limit."""
-        self.patch(children, "_file_limit", 77)
+        self.patch(child_processes, "_file_limit", 77)
         script = Path(self.mktemp() + "=a").resolve()
         script.write_text("#!/bin/sh\nulimit -S -n; exit 2\n")
         script.chmod(0o700)
@@ -61,7 +67,7 @@ class ProgramTests(SynchronousTestCase):
         plain = Path(self.mktemp())
         plain.write_text("no program")
         for limit in (None, 77):
-            self.patch(children, "_file_limit", limit)
+            self.patch(child_processes, "_file_limit", limit)
             for word, reason in {
                 "no-such-program": 'exec: "no-such-program": executable file not found in $PATH',
                 "/no/such": "fork/exec /no/such: no such file or directory",

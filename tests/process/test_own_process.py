@@ -28,7 +28,7 @@ from txconsul.agent.logs.formatting import LEVELS, filter_by_level, json_line, t
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.errors import DiskFull
 from txconsul.metrics.metrics import Metrics
-from txconsul.process import PidFile, handle_signals, monotonic, notify
+from txconsul.process.own_process import PidFile, handle_signals, monotonic, notify
 from txconsul.serf.coordinate import ORIGIN
 
 
