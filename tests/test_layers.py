@@ -34,7 +34,7 @@ PACKAGES = {
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "process", "storage", "plugins", "system"],
     3: [
-        *("runner", "driver", "following", "load", "consensus", "gossip"),
+        *("driver", "following", "load", "consensus", "gossip"),
         *("rpc", "yamux", "grpc", "http", "http2", "transports"),
     ],
     4: ["door", "methods", "endpoints"],

@@ -47,7 +47,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.nested_reactor import NestedReactor
 from txconsul.process.own_process import stop_once
-from txconsul.runner import give_to_user, process_status
+from txconsul.process.twistd_support import give_to_user, process_status
 from txconsul.system.ports import PortReservation
 
 __all__ = ["AgentService", "make_agent"]

@@ -49,7 +49,7 @@ from txconsul.language.go.quote import quote
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.interfaces import global_reactor
 from txconsul.process.own_process import handle_signals, limit_exit, monotonic
-from txconsul.runner import give_to_user, process_status
+from txconsul.process.twistd_support import give_to_user, process_status
 from txconsul.system.signals import hold_signals
 
 #: The start of the help. L{_MAIN_FLAGS} follow, and then all others.

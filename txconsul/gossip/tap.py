@@ -35,7 +35,7 @@ from txconsul.language.host_port import join_address
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.process.own_process import monotonic
-from txconsul.runner import ProcessStatus, process_status
+from txconsul.process.twistd_support import ProcessStatus, process_status
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import Event, MemberEvent, NameLost, QueryReceived, UserEventReceived
 from txconsul.serf.settings import Settings
