@@ -41,7 +41,7 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
     from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
     from txconsul.gossip.pool import GossipPool
     from txconsul.net.direct import DirectNetwork
-    from txconsul.plugins import TRANSPORTS
+    from txconsul.process.plugin_loading import TRANSPORTS
     from txconsul.serf.messages import MemberStatus
     from txconsul.serf.outputs import EventKind
     from txconsul.serf.settings import Settings

@@ -32,7 +32,7 @@ PACKAGES = {
         "steps",
     ],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
-    2: ["net", "process", "storage", "plugins", "system"],
+    2: ["net", "process", "storage", "system"],
     3: [
         *("driver", "following", "load", "consensus", "gossip"),
         *("rpc", "yamux", "grpc", "http", "http2", "transports"),

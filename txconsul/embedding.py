@@ -27,7 +27,6 @@ from txconsul.errors import not_on_windows
 if sys.platform == "win32":  # before the imports that would fail there
     raise ImportError(not_on_windows("An agent"))
 
-from txconsul import plugins as plugin_kinds
 from txconsul.agent.environment import shared_process
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.lifecycle.startup import Reread, log_failure, open_agent
@@ -46,6 +45,7 @@ from txconsul.language.host_port import join_address
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.nested_reactor import NestedReactor
+from txconsul.process import plugin_loading as plugin_kinds
 from txconsul.process.own_process import stop_once
 from txconsul.process.twistd_support import give_to_user, process_status
 from txconsul.system.ports import PortReservation

@@ -24,7 +24,7 @@ from txconsul.connect.certificate_parsing import authority_key_id, extension, re
 from txconsul.language.hcl import values as hcl
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.reactor import ReactorNetwork
-from txconsul.plugins import CA_PROVIDERS
+from txconsul.process.plugin_loading import CA_PROVIDERS
 from txconsul.testing.contracts.authorities import CAProviderContract
 
 CONFIGURATION = "/v1/connect/ca/configuration"

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.providers.sample_plugins import LabelledCAFactory, PasswordFactory, returning
 from txconsul.errors import Unavailable
-from txconsul.plugins import AUTH_METHODS, PluginKind
+from txconsul.process.plugin_loading import AUTH_METHODS, PluginKind
 from txconsul.providers.ca_context import STORED_CHARACTERS_MAX, CAStorage
 from txconsul.providers.ca_providers import WAITING_TASKS_MAX, CAPlugins, CAProviders
 from txconsul.providers.plugin_calls import PluginTimedOut

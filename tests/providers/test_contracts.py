@@ -14,7 +14,7 @@ from tests.providers.jwt_keys import KEY, PUBLIC
 from tests.providers.sample_plugins import LabelledCA, LabelledCAFactory, ListFactory, PasswordFactory, crash, returning
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.reactor import ReactorNetwork
-from txconsul.plugins import AUTH_METHODS, CA_PROVIDERS, METRIC_EXPORTERS
+from txconsul.process.plugin_loading import AUTH_METHODS, CA_PROVIDERS, METRIC_EXPORTERS
 from txconsul.providers.fetcher import Fetcher
 from txconsul.testing.contracts.auth_methods import AuthMethodContract
 from txconsul.testing.contracts.authorities import CAProviderContract

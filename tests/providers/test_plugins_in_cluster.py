@@ -30,7 +30,7 @@ from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.spiffe import AuthorityID, ServerID
 from txconsul.errors import ConfigurationError, Unavailable
 from txconsul.net.interfaces import global_reactor
-from txconsul.plugins import PluginKind
+from txconsul.process.plugin_loading import PluginKind
 from txconsul.providers.plugin_lookup import SEARCH_INTERVAL_SECONDS
 from txconsul.testing import MemoryAgent, MemoryCluster
 

@@ -22,7 +22,7 @@ from tests.transports.proxy.fake_proxy import FakeProxy
 from tests.transports.wrappers import Wrapping
 from txconsul.interfaces import ICheck, ICheckKind, INetwork, ITransportProvider
 from txconsul.net.direct import DirectNetwork
-from txconsul.plugins import TRANSPORTS
+from txconsul.process.plugin_loading import TRANSPORTS
 from txconsul.records.command import Command
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 from txconsul.records.kv.keys import DirEntry, KVSRequest

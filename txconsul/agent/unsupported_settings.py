@@ -14,7 +14,7 @@ from txconsul.api.body_limits import BODY_BYTES_MAX
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.schema import SETTINGS
-from txconsul.plugins import CA_PROVIDERS
+from txconsul.process.plugin_loading import CA_PROVIDERS
 
 
 def check(configuration: AgentConfiguration) -> AgentConfiguration:

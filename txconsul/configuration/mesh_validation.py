@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.ca_settings import PROVIDERS, settings_for
 from txconsul.errors import TxconsulError
-from txconsul.plugins import CA_PROVIDERS, describe_import_errors
+from txconsul.process.plugin_loading import CA_PROVIDERS, describe_import_errors
 from txconsul.providers.ca_validation import validate_settings
 from txconsul.records.config_entry.base import ConfigEntry
 

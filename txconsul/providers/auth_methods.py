@@ -16,7 +16,7 @@ from txconsul.door.acl_context import BrowserLogin, LoginIdentity
 from txconsul.errors import InvalidRequest, RequestRefused, TxconsulError, drop_frames
 from txconsul.interfaces import IAuthMethod, IAuthMethodFactory, INetwork
 from txconsul.language.go.quote import quote
-from txconsul.plugins import AUTH_METHODS
+from txconsul.process.plugin_loading import AUTH_METHODS
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.identity_schema import IdentitySchema
 from txconsul.providers.plugin_calls import PluginCaller, plugin_log

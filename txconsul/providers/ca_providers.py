@@ -14,7 +14,7 @@ from txconsul.connect.spiffe import trust_domain
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork, IPrimaryCAProvider
 from txconsul.language.duration import SECOND
-from txconsul.plugins import CA_PROVIDERS
+from txconsul.process.plugin_loading import CA_PROVIDERS
 from txconsul.providers.builtin_ca import BuiltinCA
 from txconsul.providers.ca_context import CAContext, CAStorage
 from txconsul.providers.ca_validation import caller_of, describe_missing, validate_settings

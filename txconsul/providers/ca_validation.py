@@ -11,7 +11,7 @@ from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadCASett
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProviderFactory
 from txconsul.language.go.quote import quote
-from txconsul.plugins import CA_PROVIDERS
+from txconsul.process.plugin_loading import CA_PROVIDERS
 from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.providers.plugin_lookup import PluginLookup
 from txconsul.records.mesh.ca import CAConfiguration

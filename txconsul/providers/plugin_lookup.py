@@ -9,7 +9,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.errors import InvalidRequest
-from txconsul.plugins import PluginError, PluginKind
+from txconsul.process.plugin_loading import PluginError, PluginKind
 from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.storage.disk_thread import Worker
 

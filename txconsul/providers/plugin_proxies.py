@@ -18,7 +18,7 @@ from zope.interface import directlyProvides, implementer, providedBy
 from txconsul.errors import GapInLog, drop_frames
 from txconsul.interfaces import ISnapshotSink
 from txconsul.net.http.response_owner import ResponseOwner
-from txconsul.plugins import PluginError
+from txconsul.process.plugin_loading import PluginError
 from txconsul.providers.plugin_calls import PluginCaller, is_built_in
 
 #: These are about another host or a port, and are no fault of a plugin.

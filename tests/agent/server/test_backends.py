@@ -18,7 +18,7 @@ from txconsul.agent.server.backends import OpenBackend, configured_backend, find
 from txconsul.configuration import AgentConfiguration, agent_flags, load
 from txconsul.errors import ConfigurationError, DiskFailed
 from txconsul.interfaces import IRaftStoreProvider
-from txconsul.plugins import PluginError
+from txconsul.process.plugin_loading import PluginError
 from txconsul.storage.directory import DataDirectory, DirectoryRefused
 from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore

@@ -27,7 +27,7 @@ from txconsul.errors import BadRequest, InvalidRequest, TxconsulError
 from txconsul.interfaces import ICheck, ICheckKind, INetwork
 from txconsul.language.duration import SECOND
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
-from txconsul.plugins import CHECKS, PluginError
+from txconsul.process.plugin_loading import CHECKS, PluginError
 from txconsul.providers.plugin_calls import PluginCaller, plugin_log
 from txconsul.providers.plugin_proxies import check_proxy
 from txconsul.records.catalog.services import CheckType

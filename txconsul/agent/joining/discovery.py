@@ -22,8 +22,8 @@ from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
 from txconsul.language.credentials import hide_credentials
-from txconsul.plugins import PluginError
 from txconsul.process.child_processes import CannotStartProgram
+from txconsul.process.plugin_loading import PluginError
 from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut
 from txconsul.system.files import unnamed_file
 

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.interfaces import IAddressProvider, INetwork
-from txconsul.plugins import ADDRESS_PROVIDERS
+from txconsul.process.plugin_loading import ADDRESS_PROVIDERS
 from txconsul.storage.disk_thread import DiskThread
 
 #: The callers that wait for each running thread, by their agent's network and the settings of the lookup.

@@ -16,7 +16,7 @@ from txconsul.interfaces import IMetricExporter, IMetricExporterFactory, INetwor
 from txconsul.language.go.quote import quote
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Reported
-from txconsul.plugins import METRIC_EXPORTERS
+from txconsul.process.plugin_loading import METRIC_EXPORTERS
 from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut, start_call
 
 #: The longest time in seconds that the start waits for a sink. It is longer than Twisted waits for a connection.

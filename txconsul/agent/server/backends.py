@@ -22,7 +22,7 @@ from txconsul.configuration import AgentConfiguration
 from txconsul.configuration.sections.transports import hide_secrets
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
-from txconsul.plugins import RAFT_BACKENDS, PluginError
+from txconsul.process.plugin_loading import RAFT_BACKENDS, PluginError
 from txconsul.providers.plugin_calls import PluginCaller, plugin_log
 from txconsul.providers.plugin_proxies import log_proxy, snapshots_proxy, stable_proxy
 from txconsul.storage.backend import RaftStores, StoreContext

@@ -8,8 +8,8 @@ from os.path import abspath, exists, join
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from txconsul import plugins
 from txconsul.cli.command_call import FORMAT_FLAG, Call, command
+from txconsul.process import plugin_loading
 
 
 class _Row(NamedTuple):
@@ -45,15 +45,15 @@ def run(call: Call) -> int:
 
 
 def _find_plugins() -> Iterator[_Row]:
-    modules = dict(plugins.import_plugin_modules())
+    modules = dict(plugin_loading.import_plugin_modules())
     origins = {
         id(value): name
         for name, module in reversed(modules.items())
         if not isinstance(module, str)
         for value in vars(module).values()
     }
-    for kind in vars(plugins).values():
-        if not isinstance(kind, plugins.PluginKind):
+    for kind in vars(plugin_loading).values():
+        if not isinstance(kind, plugin_loading.PluginKind):
             continue
         first: dict[str, object] = {}
         rows = []
@@ -62,7 +62,7 @@ def _find_plugins() -> Iterator[_Row]:
             problem = ""
             try:
                 kind.verify(plugin)
-            except plugins.PluginError as error:
+            except plugin_loading.PluginError as error:
                 problem = f"broken: {' '.join(str(error).partition(' is broken: ')[2].split())}"
             if first.setdefault(name, plugin) is not plugin:
                 problem = f"not used: the name is taken by {origins.get(id(first[name]), 'another plugin')}"
@@ -75,7 +75,7 @@ def _find_plugins() -> Iterator[_Row]:
             yield _Row("-", "-", name, f"broken: cannot be imported: {' '.join(module.split())}")
 
 
-def _find_absent(kind: plugins.PluginKind[Any], modules: Mapping[str, ModuleType | str]) -> Iterator[_Row]:
+def _find_absent(kind: plugin_loading.PluginKind[Any], modules: Mapping[str, ModuleType | str]) -> Iterator[_Row]:
     """Find the objects and classes that have the interface of a kind, and that no agent would find."""
     interface: Any = kind.interface
     values = [

@@ -27,7 +27,7 @@ from txconsul.connect.intermediate_certificates import read_intermediate_request
 from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
 from txconsul.errors import NoLeader
 from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork
-from txconsul.plugins import CA_PROVIDERS
+from txconsul.process.plugin_loading import CA_PROVIDERS
 from txconsul.providers.ca_providers import CAPlugins, CAProviders
 from txconsul.providers.verified_ca import current_intermediate
 from txconsul.records.mesh.ca import CAConfiguration, CARequest

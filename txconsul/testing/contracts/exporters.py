@@ -10,7 +10,7 @@ from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import IMetricExporter, IMetricExporterFactory
 from txconsul.metrics.metrics import Reported
-from txconsul.plugins import METRIC_EXPORTERS
+from txconsul.process.plugin_loading import METRIC_EXPORTERS
 from txconsul.providers.plugin_calls import start_call
 from txconsul.testing.contracts.calling import call_in_thread, call_now
 from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
