@@ -34,7 +34,7 @@ PACKAGES = {
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "process", "storage", "system"],
     3: [
-        *("driver", "following", "load", "consensus", "gossip"),
+        *("scheduling", "driver", "following", "load", "consensus", "gossip"),
         *("rpc", "yamux", "grpc", "http", "http2", "transports"),
     ],
     4: ["door", "methods", "endpoints"],
@@ -57,12 +57,12 @@ BEYOND = {
     "net": ["system"],
     "process": ["net", "system"],
     "storage": ["system"],
-    "door": ["acl", "caching", "connect", "driver", "load", "serf", "state"],
+    "door": ["acl", "caching", "connect", "driver", "load", "scheduling", "serf", "state"],
     "methods": ["acl", "caching", "connect", "serf", "state"],
-    "api": ["driver", "http", "load"],
+    "api": ["http", "load", "scheduling"],
     "ui": ["http"],
-    "dns": ["driver", "load"],
-    "rpc_api": ["driver", "grpc", "rpc"],
+    "dns": ["load", "scheduling"],
+    "rpc_api": ["grpc", "rpc", "scheduling"],
 }
 
 #: Every layer that may log may import this.

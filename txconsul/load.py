@@ -21,12 +21,12 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
-from txconsul.driver import TimeSlicer
 from txconsul.errors import drop_frames
 from txconsul.language.duration import SECOND
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.raft.status import CPUShortage
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import SLICE_SECONDS
 
 #: An agent is busy if so many of its samples, which are so many seconds apart, wait at least a slice for their turn.

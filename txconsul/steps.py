@@ -1,8 +1,8 @@
 """
 Long work in short steps, and the share of a reactor's turn that it gets.
 
-Such work is a generator that yields between its steps. L{txconsul.driver.TimeSlicer} runs it in slices, and L{finish}
-all at once.
+Such work is a generator that yields between its steps. L{txconsul.scheduling.time_slices.TimeSlicer} runs it in
+slices, and L{finish} all at once.
 """
 
 from __future__ import annotations

@@ -14,12 +14,12 @@ from simulation.network import Network, Transport
 from txconsul.consensus import Consensus, Observer
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.consensus.startup import Recovery
-from txconsul.driver import TimeSlicer
 from txconsul.errors import Conflict, Corrupt, DiskFailed
 from txconsul.interfaces import ISnapshotStore, IStateMachine
 from txconsul.raft.messages import Role
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Entry, Server
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import SimulatedClock

@@ -22,7 +22,6 @@ from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.door.cached_reads import Views
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import View
-from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.coordinates import Coordinate, Position
@@ -32,6 +31,7 @@ from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.filter import BadExpression
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context, QueryOptions, QuerySource
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.db.watches import WOKEN_AT_ONCE
 from txconsul.state.machine import StateMachine
 

@@ -8,9 +8,9 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.driver import TimeSlicer
 from txconsul.gossip import GossipPool, protocol
 from txconsul.net.memory import Wire
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.serf.outputs import UserEventReceived
 from txconsul.serf.settings import Settings
 from txconsul.swim.keyring import Keyring

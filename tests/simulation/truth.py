@@ -33,9 +33,9 @@ from tests.simulation.fresh_copy import FILTERED, FreshCopy, dns_answer, http_an
 from tests.simulation.random_writes import QUERIES, RULE_SETS, TOKENS
 from txconsul.codec.json import decode as decode_json
 from txconsul.dns import message
-from txconsul.driver import TimeSlicer
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.command import Command
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import SLICE_SECONDS
 from txconsul.testing import MemoryAgent, MemoryCluster
 

@@ -19,9 +19,9 @@ from twisted.logger import Logger
 
 from txconsul.agent.garbage_collector import failed_deferreds, freeze, release_failures
 from txconsul.agent.timers import PeriodicService
-from txconsul.driver import Alarm
 from txconsul.metrics.jobs import NoJob
 from txconsul.providers.plugin_calls import is_built_in
+from txconsul.scheduling.alarm import Alarm
 from txconsul.system.memory import release_free_memory
 from txconsul.system.processes import own_memory
 

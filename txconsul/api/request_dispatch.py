@@ -29,7 +29,6 @@ from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.basics.sized_cache import Budget
 from txconsul.door.agent_context import Parser
-from txconsul.driver import FairQueue
 from txconsul.errors import ForbiddenAddress, TxconsulError, drop_frames, is_outage
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -43,6 +42,7 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.operator.entrances import HTTP
 from txconsul.records.query import Context, FromAddress
 from txconsul.records.secrets import same_secret
+from txconsul.scheduling.time_slices import FairQueue
 from txconsul.steps import Steps, finish
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})

@@ -8,10 +8,10 @@ from contextlib import suppress
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.driver import Alarm
 from txconsul.errors import LeadershipLost, TxconsulError, Unavailable
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import Role, TransferFailed
+from txconsul.scheduling.alarm import Alarm
 
 #: A leader that cannot apply its log transfers leadership at once, and tries again after this many seconds.
 RETRY_SECONDS = 10.0

@@ -6,9 +6,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.consensus.applier import Applier
-from txconsul.driver import FairQueue
 from txconsul.errors import NoLeader
 from txconsul.raft.messages import ReadFailed, ReadReady
+from txconsul.scheduling.time_slices import FairQueue
 
 
 class ReadBarriers:

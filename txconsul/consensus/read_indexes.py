@@ -20,12 +20,12 @@ from twisted.python.failure import Failure
 
 from txconsul.consensus.consensus import Consensus
 from txconsul.consensus.observers import Observer
-from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.raft.status import ReadIndex
+from txconsul.scheduling.time_slices import TimeSlicer
 
 #: A server that needs longer to apply a read index is behind. It forwards all reads until it has applied that index.
 BEHIND_SECONDS = 0.25

@@ -17,12 +17,12 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from txconsul.consensus.raft_metrics import RaftMetrics
-from txconsul.driver import TimeSlicer
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.interfaces import ISnapshotReceiver, ISnapshotSink, ISnapshotStore, IStateMachine
 from txconsul.raft.messages import InstallSnapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 
 #: Replaces the present state with one that is ready.

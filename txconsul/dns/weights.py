@@ -18,7 +18,7 @@ from txconsul.dns.message import Name, Question, lower_name
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
 from txconsul.door.read_responses import View
-from txconsul.driver import TimeSlicer
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps, finish
 
 Item = TypeVar("Item", bound=Hashable)

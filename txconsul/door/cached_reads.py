@@ -25,10 +25,10 @@ from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.codec import typed_msgpack
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.read_responses import OUTDATED, ROW_BYTES, Generation, Needs, ReadResult, View
-from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.db.watches import Key, Watches
 from txconsul.steps import Steps
 

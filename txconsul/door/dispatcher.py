@@ -29,7 +29,6 @@ from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import place
 from txconsul.door.retries import Retry, read_with_max_stale
 from txconsul.door.token_watches import ACL_KEYS, TokenWatches
-from txconsul.driver import TimeSlicer
 from txconsul.errors import (
     NoLeader,
     NotCaughtUp,
@@ -42,6 +41,7 @@ from txconsul.interfaces import ICaller
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.query import Context, FromAgent, QueryOptions, ReadRequest, Relayed
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.db.watches import Key, Watches
 
 if TYPE_CHECKING:

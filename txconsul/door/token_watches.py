@@ -13,8 +13,8 @@ from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.door_context import DoorContext
-from txconsul.driver import Alarm
 from txconsul.errors import PermissionDenied, TxconsulError
+from txconsul.scheduling.alarm import Alarm
 from txconsul.state.db.watches import Wait, Watches, table
 from txconsul.steps import Steps
 

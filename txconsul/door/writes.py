@@ -15,13 +15,13 @@ from txconsul.door.overload import bounds
 from txconsul.door.pending_writes import RECORDED, PendingWrite
 from txconsul.door.retries import Hold, Retry, RouteAgain
 from txconsul.door.server_context import ServerContext
-from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, NoLeader, NoSpaceAtOthers, RequestRefused
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.integer_ranges import check_integers_and_times
 from txconsul.records.query import Context, FromAgent, Relayed
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.commands import encode_command
 
 

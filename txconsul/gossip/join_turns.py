@@ -12,7 +12,7 @@ from math import inf
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.driver import Alarm
+from txconsul.scheduling.alarm import Alarm
 from txconsul.swim.members import Address
 from txconsul.swim.outputs import StreamRequest
 from txconsul.swim.stream import PushPull

@@ -19,7 +19,6 @@ from twisted.logger import Logger
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
-from txconsul.driver import TimeSlicer
 from txconsul.errors import is_tls_error
 from txconsul.gossip.join_turns import JoinTurns
 from txconsul.interfaces import IMemberTransport, INetwork, IQueuedDatagramTransport
@@ -30,6 +29,7 @@ from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.link_limits import SLOWEST_RATE
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 from txconsul.swim import outputs as swim
 from txconsul.swim.members import Address, unpack_address

@@ -26,7 +26,6 @@ from txconsul.errors import error_text, not_on_windows
 if sys.platform == "win32":  # before the imports that would fail there
     raise SystemExit(not_on_windows("twist txconsul-gossip"))
 
-from txconsul.driver import Alarm
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.gossip.protocol import printable
@@ -36,6 +35,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.process.own_process import monotonic
 from txconsul.process.twistd_support import ProcessStatus, process_status
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import Event, MemberEvent, NameLost, QueryReceived, UserEventReceived
 from txconsul.serf.settings import Settings

@@ -7,8 +7,8 @@ from math import inf
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.driver import Alarm
 from txconsul.net.link_limits import IDLE_PING_SECONDS, LOST_SECONDS
+from txconsul.scheduling.alarm import Alarm
 
 
 class PingTimer:

@@ -22,7 +22,6 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.driver import FairQueue
 from txconsul.errors import (
     Cancelled,
     PeerMisbehaved,
@@ -45,6 +44,7 @@ from txconsul.net.fair_quota import FairQuota
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.stream import stalled_seconds
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.scheduling.time_slices import FairQueue
 from txconsul.steps import SLICE_SECONDS
 
 #: Maximum size of a request. Those of a subscription have some hundred bytes.

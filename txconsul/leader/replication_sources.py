@@ -21,7 +21,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.door.server_context import ServerContext
-from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND
 from txconsul.leader.acl.replication import count_tokens_of_users, has_remaining_tokens
@@ -43,6 +42,7 @@ from txconsul.metrics.metrics import Gauge
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.operator.replication_sources import PendingDeletions, SourceConfirmation
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of

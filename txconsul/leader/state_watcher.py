@@ -13,8 +13,8 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.driver import Alarm
 from txconsul.errors import error_text
+from txconsul.scheduling.alarm import Alarm
 from txconsul.state.db.watches import Key, Wait
 
 if TYPE_CHECKING:

@@ -23,7 +23,6 @@ from twisted.python.failure import Failure
 
 from txconsul.connect.root_records import is_of_secondary
 from txconsul.door.server_context import CurrentTerm, RaftAccess
-from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
 from txconsul.leader.cluster_identity import ClusterIdentity, stored_identity
 from txconsul.metrics.jobs import Job
@@ -31,6 +30,7 @@ from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.raft.log import Server
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id
 from txconsul.state.descent import PRIMARY_KEY, primary_identity_key, stored_descent

@@ -17,7 +17,6 @@ from twisted.python.failure import Failure
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.credentials import MeshIdentity
-from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.language.host_port import join_address
 from txconsul.language.ip_addresses import ANY_IPV4
@@ -27,6 +26,7 @@ from txconsul.proxy.listeners import InboundForwarder, OutboundForwarder
 from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service
+from txconsul.scheduling.alarm import Alarm
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INTENTIONS_UNKNOWN
 
 #: Seconds before a port that is in use is tried again.

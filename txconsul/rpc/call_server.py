@@ -23,7 +23,6 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.driver import FairQueue
 from txconsul.errors import (
     Cancelled,
     NoLeader,
@@ -44,6 +43,7 @@ from txconsul.records.operator.entrances import FAULT, RPC
 from txconsul.rpc import call
 from txconsul.rpc.call import Body
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
+from txconsul.scheduling.time_slices import FairQueue
 from txconsul.steps import RESPONSE_SLICE_SECONDS
 from txconsul.yamux.connection import Multiplex
 from txconsul.yamux.stream import INITIAL_WINDOW, YamuxStream

@@ -8,13 +8,14 @@ from functools import partial
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.driver import Alarm, TimeSlicer
 from txconsul.errors import PeerMisbehaved, RemoteError
 from txconsul.rpc import frames
 from txconsul.rpc.arriving_replies import ArrivingReplies
 from txconsul.rpc.frames import CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
 from txconsul.rpc.link import Link, LinkKey, LinkPool, PendingCall, lost_error
 from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT
 

@@ -14,7 +14,6 @@ from twisted.internet.interfaces import IAddress
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.driver import Alarm, TimeSlicer
 from txconsul.errors import TakesTooLong, drop_frames
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.rpc import frames
@@ -22,6 +21,8 @@ from txconsul.rpc.call import METHOD_BYTES_MAX, Body
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.frames import BODY_BYTES_MAX, CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
+from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import RESPONSE_SLICE_SECONDS
 from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, SESSION_STREAMS_MAX
 

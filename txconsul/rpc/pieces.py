@@ -14,9 +14,9 @@ from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTim
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.driver import Alarm
 from txconsul.errors import PeerMisbehaved
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.scheduling.alarm import Alarm
 from txconsul.steps import RESPONSE_SLICE_SECONDS
 
 #: Maximum size of the data that is written in one turn of the reactor.

@@ -18,8 +18,8 @@ from math import inf
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.driver import Alarm
 from txconsul.net.link_limits import QUIET_SECONDS
+from txconsul.scheduling.alarm import Alarm
 
 #: Seconds from the ping until the connection is slow, in addition to one round trip.
 SLOW_SECONDS = 0.5

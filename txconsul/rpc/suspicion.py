@@ -23,7 +23,6 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from txconsul.driver import Alarm
 from txconsul.errors import drop_frames
 from txconsul.metrics.metrics import Gauge
 from txconsul.net.link_limits import QUIET_SECONDS
@@ -34,6 +33,7 @@ from txconsul.rpc.link import Link
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.silence import LATE_SECONDS
+from txconsul.scheduling.alarm import Alarm
 
 #: Seconds between two checks that each suspected server has a ping on its way.
 PROBE_SECONDS = 1.0

@@ -136,8 +136,8 @@ class Forwarder:
         @param call_by_grpc: for the methods that Consul's servers offer only by gRPC; see
             L{txconsul.rpc_api.grpc_calls.GRPCCalls.call}.
         @param hold_timeout: seconds for which a server may hold a request while it has no leader.
-        @param do_long: runs long work in steps, as L{Slices.result<txconsul.driver.TimeSlicer.result>}; without it,
-            long replies are decoded at once.
+        @param do_long: runs long work in steps, as L{txconsul.scheduling.time_slices.TimeSlicer.result};
+            without it, long replies are decoded at once.
         @param count_rows: see L{ResultCache}.
         @param on_plain_call: gets each call of L{send} that is no blocking query.
         @param on_old_response: gets a server that knows a leader, but whose response is older than L{OLD_SECONDS}.

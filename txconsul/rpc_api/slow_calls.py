@@ -8,8 +8,8 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.driver import Alarm
 from txconsul.rpc.router import RoutableServer
+from txconsul.scheduling.alarm import Alarm
 
 #: Seconds between two looks at the call. It is slow from the second one on.
 LOOK_SECONDS = 2.0

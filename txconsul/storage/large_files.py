@@ -136,7 +136,7 @@ class ScratchFile:
         return self._queue.wait()
 
     def with_waits(self, steps: Steps[R]) -> Generator[object, None, R]:
-        """Wrap steps that write to this file, for L{txconsul.driver.TimeSlicer.run_with_waits}."""
+        """Wrap steps that write to this file, for L{txconsul.scheduling.time_slices.TimeSlicer.run_with_waits}."""
         with closing(steps):
             while True:
                 try:

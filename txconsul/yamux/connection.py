@@ -19,9 +19,9 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.stream import stalled_seconds
+from txconsul.scheduling.alarm import Alarm
 from txconsul.steps import SLICE_SECONDS
 from txconsul.yamux.session import (
     Broken,

@@ -26,7 +26,6 @@ from txconsul.agent.local.catalog_diff import REPAIRS_AT_ONCE, compare, describe
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.door.long_reads import STEP_ROWS
-from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, NoLeader
 from txconsul.records.agent import CheckDefinition, RegisterServiceRequest
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
@@ -40,6 +39,7 @@ from txconsul.records.catalog.services import (
 )
 from txconsul.records.health import CRITICAL, PASSING, SERF_HEALTH, WARNING, HealthCheck
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import finish
 
 MINUTE = 60 * 1_000_000_000

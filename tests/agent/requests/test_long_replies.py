@@ -11,7 +11,7 @@ from txconsul.agent.requests import long_replies
 from txconsul.agent.requests.long_replies import LONG_ROWS, LOOK_SECONDS, LongReplies
 from txconsul.basics.sized_cache import Budget
 from txconsul.door.read_responses import ReadResponse, View
-from txconsul.driver import TimeSlicer
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 from txconsul.testing import MemoryCluster
 

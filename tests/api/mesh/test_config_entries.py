@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking
 from txconsul.api.mesh.config_entries import decode_entry
-from txconsul.driver import TimeSlicer
 from txconsul.records.weak_decode import STEP_ELEMENTS
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import finish
 
 WEB = {"Kind": "service-defaults", "Name": "web", "Protocol": "http"}

@@ -16,7 +16,6 @@ from tests.state.random_templates import formula_of_height, pattern_of_height
 from txconsul.basics.sized_cache import Budget
 from txconsul.door.instance_selection import Selections, select
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
 from txconsul.methods.catalog.prepared_queries import TEMPLATE_CHARACTERS_MAX, TEMPLATE_HEIGHT_MAX, QueryNotFound
 from txconsul.methods.catalog.query_execution import failover_targets
@@ -39,6 +38,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions, QuerySource
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.query_template import QueryTemplate
 from txconsul.steps import finish
 

@@ -8,10 +8,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.methods.serving import Served
 from txconsul.codec.gohash import STEP_ELEMENTS, go_hash
-from txconsul.driver import TimeSlicer
 from txconsul.errors import InvalidRequest
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.scheduling.time_slices import TimeSlicer
 
 
 def intentions(action: str, count: int) -> ConfigEntryRequest:

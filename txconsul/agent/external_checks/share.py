@@ -30,7 +30,6 @@ from txconsul.agent.tokens.default_token import WatchableCaller, with_token
 from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
-from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError, Unavailable, is_unknown_method
 from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.interfaces import INetwork
@@ -42,6 +41,7 @@ from txconsul.net.tls.certificates import identity
 from txconsul.records.catalog.external_checks import LEASE_SECONDS, PAGE_ROWS, POLL_SECONDS, ShareReply, ShareRequest
 from txconsul.records.query import Context
 from txconsul.records.txn import TxnOp, TxnRequest, TxnResponse
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 
 _RETRY = Backoff(0.1, 10.0)

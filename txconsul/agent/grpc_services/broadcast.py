@@ -12,9 +12,9 @@ from twisted.logger import Logger
 from txconsul.agent.grpc_services.calls import context_of, require_token, with_status
 from txconsul.agent.timers import cancel, in_background
 from txconsul.door.door_context import DoorContext
-from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.grpc.server import ResponseSource, ServerCall
+from txconsul.scheduling.alarm import Alarm
 from txconsul.steps import Steps
 
 #: Seconds between two checks of each stream's token. It is also checked before each message.

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from txconsul.driver import Alarm
 from txconsul.errors import TooManyRequests
+from txconsul.scheduling.alarm import Alarm
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

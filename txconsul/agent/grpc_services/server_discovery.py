@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from txconsul.agent.grpc_services.broadcast import Broadcast
 from txconsul.agent.grpc_services.calls import parse_request
 from txconsul.codec.protobuf import build_message, declare_messages
-from txconsul.driver import Alarm
 from txconsul.grpc.server import ResponseSource, Serve, ServerCall
 from txconsul.language.host_port import split_address
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 
 if TYPE_CHECKING:

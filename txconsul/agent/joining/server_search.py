@@ -23,7 +23,6 @@ from txconsul.agent.joining.retry_join import Find
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import cancel, in_background
-from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.gossip.protocol import addr_of, host_of, printable
@@ -31,6 +30,7 @@ from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import OTHER_CLUSTER
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, RejoinRefused
 from txconsul.serf.rejoining import FOLLOW_REBUILT_SECONDS, OtherCluster

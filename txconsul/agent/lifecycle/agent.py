@@ -47,11 +47,11 @@ from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.driver import TimeSlicer
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import Job
 from txconsul.process.own_process import PidFile
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:

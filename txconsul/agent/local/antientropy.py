@@ -47,7 +47,6 @@ from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.basics.backoff import Backoff, spread_seconds
 from txconsul.door.overload.importance import ANTI_ENTROPY
-from txconsul.driver import TimeSlicer
 from txconsul.errors import CallLost, Conflict, PermissionDenied, RequestRefused, TooLarge, TooManyRequests, error_text
 from txconsul.interfaces import ICaller
 from txconsul.methods.mesh.envoy_customizations import of_service, without_customizations
@@ -62,6 +61,7 @@ from txconsul.records.health import CRITICAL, HealthCheck
 from txconsul.records.query import Context
 from txconsul.rpc.call import REQUEST_BYTES_MAX
 from txconsul.rpc_api.methods import CALLED
+from txconsul.scheduling.time_slices import TimeSlicer
 
 #: Maximum seconds for which the response to a change waits for the catalog.
 SETTLE_SECONDS = 0.5

@@ -29,7 +29,6 @@ from txconsul.configuration.definition_validation import check_problem
 from txconsul.configuration.definitions.conversion import to_configuration
 from txconsul.configuration.definitions.plan import plan_registration
 from txconsul.door.agent_context import Stored
-from txconsul.driver import TimeSlicer
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, error_text
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
@@ -40,6 +39,7 @@ from txconsul.records.catalog.services import (
     ServiceDefinition,
 )
 from txconsul.records.health import HealthCheck
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.storage.file_writer import WriteFailed
 
 #: Seconds between two searches for services that have been critical for too long (Consul's C{check_reap_interval}).

@@ -9,7 +9,7 @@ from math import inf
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from txconsul.agent.timers import cancel
-from txconsul.driver import TimeSlicer
+from txconsul.scheduling.time_slices import TimeSlicer
 
 #: Seconds in which changes are collected before they are sent, since several often come together.
 GATHER_SECONDS = 0.1

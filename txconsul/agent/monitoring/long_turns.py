@@ -22,9 +22,9 @@ from twisted.application.service import Service
 from twisted.logger import Logger
 
 from txconsul.agent.garbage_collector import reading_frames
-from txconsul.driver import Alarm
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
+from txconsul.scheduling.alarm import Alarm
 from txconsul.system.private_names import is_tested
 from txconsul.system.thread_timer import ThreadTimer, open_thread_timer
 

@@ -19,11 +19,11 @@ from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.basics.sized_cache import SERVER_BYTES_PER_INSTANCE, Budget
 from txconsul.caching.entry import FetchLimits
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.driver import Alarm
 from txconsul.interfaces import IMetricSink
 from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge
+from txconsul.scheduling.alarm import Alarm
 
 #: How agents cache the responses of methods, by their names.
 CACHED = {name: method.cached_as for name, method in METHODS.items() if method.cached_as is not None}

@@ -7,7 +7,7 @@ from math import inf
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.basics.sized_cache import Budget
-from txconsul.driver import Alarm
+from txconsul.scheduling.alarm import Alarm
 
 #: Seconds that a watch may take to read its response and to send its next request.
 RETURN_SECONDS = 30.0

@@ -16,12 +16,12 @@ from collections.abc import Callable, Iterable
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.driver import Alarm
 from txconsul.errors import drop_frames
 from txconsul.net.link_limits import IDLE_PING_SECONDS, LOST_SECONDS
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.raft.stats import Stats
 from txconsul.rpc.router import RoutableServer, Router
+from txconsul.scheduling.alarm import Alarm
 
 #: A server has no leader after so many seconds without contact. The rarest heartbeats come every two seconds.
 CONTACT_SECONDS_MAX = 3.0

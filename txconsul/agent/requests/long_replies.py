@@ -15,7 +15,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.door.read_responses import ReadResponse, T
-from txconsul.driver import Alarm, TimeSlicer
+from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 
 #: A shorter list is freed at once.

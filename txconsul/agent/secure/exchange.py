@@ -21,7 +21,6 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.basics.backoff import Backoff
 from txconsul.connect.agents_authority import chain_problem, fingerprint, server_name
 from txconsul.connect.known_datacenters import known_datacenter, report_of, unknown_datacenter, with_report
-from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest, NoLeader, TxconsulError, Unavailable
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.state_watcher import StateWatcher
@@ -31,6 +30,7 @@ from txconsul.records.secure.datacenters import DatacenterReport
 from txconsul.records.secure.setup import EXCHANGE, SetupRefused, SetupRequest, SetupResponse
 from txconsul.rpc.setup.client import ExpectedServer
 from txconsul.rpc.setup.server import SetupCaller
+from txconsul.scheduling.alarm import Alarm
 from txconsul.state.secure import CLUSTER_WATCH
 
 #: Seconds between two exchanges while nothing changes.

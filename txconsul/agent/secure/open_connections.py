@@ -11,9 +11,9 @@ from twisted.logger import Logger
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.tls import SecuredTLS
 from txconsul.agent.secure.trust import VerifiedPeer
-from txconsul.driver import Alarm
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.cluster import CLOSE_SECONDS
+from txconsul.scheduling.alarm import Alarm
 
 
 class OpenConnections(Service):

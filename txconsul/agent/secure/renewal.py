@@ -21,7 +21,6 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.basics.backoff import Backoff, spread_seconds
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import fingerprint, server_name
-from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.addresses import parse
 from txconsul.gossip.pool import GossipPool
@@ -33,6 +32,7 @@ from txconsul.records.secure.cluster import ServerAddresses
 from txconsul.records.secure.setup import RENEW, SetupRefused, SetupRequest
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.setup.client import ExpectedServer
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of

@@ -45,7 +45,6 @@ from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import disable_feature
 from txconsul.door.server_context import ServerContext, Term
 from txconsul.door.token_resolver import NewTokens, StateTokenResolver, is_in_replica, is_own_token
-from txconsul.driver import TimeSlicer
 from txconsul.errors import Unavailable, error_text
 from txconsul.interfaces import IRaftTransport
 from txconsul.language.duration import SECOND
@@ -72,6 +71,7 @@ from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.log import Server as RaftServer
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.rpc_api.forwarder import Forwarder
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.server_members import ServerParts
 from txconsul.state.store import Store

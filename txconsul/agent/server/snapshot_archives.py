@@ -15,10 +15,10 @@ from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
 from txconsul.door.server_context import SnapshotDownload
-from txconsul.driver import TimeSlicer
 from txconsul.errors import Corrupt, InvalidRequest, drop_frames
 from txconsul.leader.guards import Rewriter
 from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 from txconsul.storage.large_files import ScratchFile
 from txconsul.storage.snapshot_archive import ArchiveReader, write_archive

@@ -14,13 +14,13 @@ from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.timers import cancel, in_background
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context, QueryOptions
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import server_of
 

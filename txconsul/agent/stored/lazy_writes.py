@@ -12,7 +12,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
-from txconsul.driver import Alarm, TimeSlicer
+from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps, finish
 
 #: Seconds for which changes are collected.

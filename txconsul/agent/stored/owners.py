@@ -10,9 +10,10 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.timers import cancel
-from txconsul.driver import Alarm, TimeSlicer
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.services import NodeService
+from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 
 #: Seconds for which changes are collected before the listeners are called.

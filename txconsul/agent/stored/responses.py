@@ -29,7 +29,6 @@ from txconsul.agent.stored.response_versions import ResponseVersions
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import FairQueue, TimeSlicer
 from txconsul.methods import ui
 from txconsul.methods.catalog import query_execution, reads
 from txconsul.methods.mesh import federation, gateways, intentions
@@ -38,6 +37,7 @@ from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRespon
 from txconsul.records.mesh.intentions import IntentionQueryRequest
 from txconsul.records.peering import Peering
 from txconsul.records.query import ReadRequest
+from txconsul.scheduling.time_slices import FairQueue, TimeSlicer
 
 #: The most responses for DNS. Beyond that, the one that was requested longest ago is deleted.
 DNS_RESPONSES_MAX = 1000

@@ -19,9 +19,9 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.stored.files import CacheDirectory, ChangeResult, FileContent
 from txconsul.agent.timers import cancel
-from txconsul.driver import Alarm
 from txconsul.metrics.jobs import Job
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.scheduling.alarm import Alarm
 
 #: Seconds that an urgent change waits for the disk.
 DISK_SECONDS = 1.0

@@ -27,7 +27,6 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.forwarding import CACHE_SOURCE
-from txconsul.driver import Alarm, FairQueue, TimeSlicer
 from txconsul.gossip.pool import GossipPool
 from txconsul.methods.catalog.reads import health_service_nodes
 from txconsul.metrics.jobs import NoJob
@@ -37,6 +36,8 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.router import RoutableServer, Router
+from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.time_slices import FairQueue, TimeSlicer
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.steps import Steps
 from txconsul.storage.disk_thread import Worker

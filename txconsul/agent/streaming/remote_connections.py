@@ -12,7 +12,6 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.streaming.connections import Connections
-from txconsul.driver import Alarm
 from txconsul.errors import CallLost, DatacenterUnreachable, NoPathToDatacenter
 from txconsul.grpc.channel import Listener, StreamingCall
 from txconsul.metrics.metrics import Metrics
@@ -21,6 +20,7 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frames import FEATURE
 from txconsul.rpc.router import RoutableServer
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.server_members import ServerParts
 
 #: Older servers get blocking queries, since their subscriptions may not follow permissions.

@@ -31,13 +31,13 @@ from txconsul.caching.entry import WATCH_INDEX_MIN, limit_wait
 from txconsul.door.forwarding import CACHE_SOURCE, SUBSCRIPTION_SOURCE, WATCHING_SOURCES
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import FairQueue, TimeSlicer
 from txconsul.errors import TxconsulError, error_text
 from txconsul.language.duration import SECOND
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context
+from txconsul.scheduling.time_slices import FairQueue, TimeSlicer
 from txconsul.serf.server_members import ServerParts
 from txconsul.steps import Steps
 

@@ -17,13 +17,13 @@ from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
-from txconsul.driver import TimeSlicer
 from txconsul.http.streaming import slices
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
 from txconsul.net.http import USER_AGENT
 from txconsul.process.child_processes import CannotStartProgram, input_file
 from txconsul.records.health import PASSING
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.watches.change_detection import WatchUpdate
 
 if TYPE_CHECKING:

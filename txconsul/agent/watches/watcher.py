@@ -15,13 +15,13 @@ from txconsul.agent.timers import cancel
 from txconsul.agent.watches.actions import Handler
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
-from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.http.streaming import whole_body
 from txconsul.metrics.jobs import Job
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.watches.change_detection import RETRY, ChangeDetector, Cursor, WatchUpdate
 
 #: How long a query waits for a change. C{default_query_time} may be longer than the job may take.

@@ -17,9 +17,9 @@ from txconsul.client.mesh.credentials import MeshIdentity, UnusableCertificate
 from txconsul.client.mesh.inbound import REVIEW_SECONDS, InboundState
 from txconsul.connect.certificate_parsing import uris_of
 from txconsul.connect.spiffe import ServiceID
-from txconsul.driver import Alarm
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.tls.contexts import RenewableOptions
+from txconsul.scheduling.alarm import Alarm
 from txconsul.xds.unsupported_listeners import INBOUND
 
 _log = Logger("txconsul.proxy")

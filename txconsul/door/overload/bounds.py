@@ -7,7 +7,6 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Read, Write
 from txconsul.door.overload.importance import importance_of
-from txconsul.driver import TimeSlicer
 from txconsul.errors import RetryLater
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import RegisterRequest
@@ -16,6 +15,7 @@ from txconsul.records.kv.sessions import SessionRequest
 from txconsul.records.operator.entrances import RPC
 from txconsul.records.query import ITSELF, Context
 from txconsul.records.txn import TxnRequest
+from txconsul.scheduling.time_slices import TimeSlicer
 
 #: The bytes of the writes that a leader has accepted and not applied: 256 of the largest values.
 WRITE_BYTES_MAX = 128 << 20

@@ -15,7 +15,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.door.server_context import ServerContext
-from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest, error_text
 from txconsul.methods.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.metrics.jobs import Job
@@ -28,6 +27,7 @@ from txconsul.records.acl.objects import (
     ACLTokenBootstrapRequest,
 )
 from txconsul.records.command import Command
+from txconsul.scheduling.alarm import Alarm
 from txconsul.state.acl.hashes import policy_hash, token_hash
 
 #: Seconds before a failed write is repeated.

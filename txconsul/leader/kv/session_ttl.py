@@ -19,7 +19,6 @@ from twisted.python.failure import Failure
 from txconsul.basics.backoff import Backoff
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import INTERRUPTIONS, CurrentTerm
-from txconsul.driver import Alarm
 from txconsul.errors import LeadershipLost, NoSpaceAtOthers
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.methods.kv import sessions
@@ -27,6 +26,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.query import ITSELF
+from txconsul.scheduling.alarm import Alarm
 from txconsul.state.db import watches
 from txconsul.state.store import Store
 

@@ -22,7 +22,6 @@ from twisted.logger import Logger
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, KINDS, SERVICE, SERVICES, decode, encode
-from txconsul.driver import Alarm
 from txconsul.errors import BadRequest, CallTimedOut, InvalidRequest, TxconsulError, error_text
 from txconsul.leader.peering import exports as peer_exports
 from txconsul.leader.peering import imports as peer_imports
@@ -52,6 +51,7 @@ from txconsul.records.peering import (
     PeeringWriteRequest,
     StreamStatus,
 )
+from txconsul.scheduling.alarm import Alarm
 from txconsul.state.db.watches import Wait
 from txconsul.state.schema.chain_summaries import has_chain_entries
 from txconsul.state.store import Store

@@ -23,7 +23,7 @@ from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
-    from txconsul.driver import TimeSlicer
+    from txconsul.scheduling.time_slices import TimeSlicer
     from txconsul.state.kv_events.publisher import Feed
 
 #: A part ends after the log entry with which it has so many changes, or bytes of values.

@@ -11,7 +11,6 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.driver import Alarm
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.stream import stalled_seconds
@@ -19,6 +18,7 @@ from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Messag
 from txconsul.rpc.pieces import PieceWriter
 from txconsul.rpc.raft.append_pipeline import Dial
 from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
+from txconsul.scheduling.alarm import Alarm
 
 #: The amount that is read from the file at once.
 PIECE_BYTES = 1 << 16

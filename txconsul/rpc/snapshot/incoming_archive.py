@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.driver import Alarm
 from txconsul.errors import CallLost
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.rpc.pieces import STUCK_SECONDS, Piece
+from txconsul.scheduling.alarm import Alarm
 
 #: Received data that was not read yet. Above this size, the connection is paused.
 INCOMING_BYTES_MAX = 1 << 18

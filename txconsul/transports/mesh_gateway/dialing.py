@@ -19,7 +19,6 @@ from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.driver import Alarm
 from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
@@ -30,6 +29,7 @@ from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.names import has_name
 from txconsul.net.tls.transport import TLSTransport
+from txconsul.scheduling.alarm import Alarm
 from txconsul.transports.context import MutualTLS, ServerName, TransportContext
 
 #: Seconds after which the next gateway is tried too, while the earlier ones have neither succeeded nor failed. The ping

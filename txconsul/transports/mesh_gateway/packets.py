@@ -16,10 +16,10 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.driver import Alarm
 from txconsul.errors import error_text
 from txconsul.net.dialing import factory_for
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.scheduling.alarm import Alarm
 from txconsul.transports.context import ServerName
 from txconsul.transports.mesh_gateway.dialing import GatewayDialer
 

@@ -11,10 +11,10 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.driver import Alarm
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.transport import Creator, TLSTransport
+from txconsul.scheduling.alarm import Alarm
 from txconsul.transports.context import MutualTLS
 from txconsul.transports.framing.link import HandshakeRefused
 

@@ -13,7 +13,6 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.doctor.waiting import error_message, within
 from txconsul.door.server_context import ServerContext
-from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.takeover import Servers
 from txconsul.methods.operator.cluster import state_digests
@@ -26,6 +25,7 @@ from txconsul.records.operator.state_comparison import (
     UncomparedServer,
 )
 from txconsul.rpc_api.forwarder import Forwarder
+from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.state.digests import Digests, differences, digest_tables
 from txconsul.steps import Steps
