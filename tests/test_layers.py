@@ -34,7 +34,7 @@ PACKAGES = {
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "process", "storage", "system"],
     3: [
-        *("scheduling", "driver", "following", "load", "consensus", "gossip"),
+        *("scheduling", "following", "load", "consensus", "gossip"),
         *("rpc", "yamux", "grpc", "http", "http2", "transports"),
     ],
     4: ["door", "methods", "endpoints"],
@@ -57,7 +57,7 @@ BEYOND = {
     "net": ["system"],
     "process": ["net", "system"],
     "storage": ["system"],
-    "door": ["acl", "caching", "connect", "driver", "load", "scheduling", "serf", "state"],
+    "door": ["acl", "caching", "connect", "load", "scheduling", "serf", "state"],
     "methods": ["acl", "caching", "connect", "serf", "state"],
     "api": ["http", "load", "scheduling"],
     "ui": ["http"],

@@ -17,7 +17,6 @@ from txconsul.door.door_context import AgentStatus
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import Read
 from txconsul.door.server_context import ServerContext, Term
-from txconsul.driver import Waiter
 from txconsul.errors import RequestRefused
 from txconsul.methods.all_methods import METHODS
 from txconsul.records.kv.sessions import Session
@@ -26,6 +25,7 @@ from txconsul.records.operator.replication_sources import SourceConfirmation
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration, Server
 from txconsul.records.raft.status import ServerIdentity
+from txconsul.scheduling.core_driver import Waiter
 from txconsul.state.kv_events.history import EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine

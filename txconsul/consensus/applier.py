@@ -20,10 +20,10 @@ from twisted.python.failure import Failure
 
 from txconsul.consensus.failed_entries import describe_entries
 from txconsul.consensus.snapshots import Swap
-from txconsul.driver import Waiter
 from txconsul.errors import DiskFailed, EntryFailed, LeadershipLost, UnknownCommand
 from txconsul.interfaces import ILogStore, IStateMachine
 from txconsul.records.raft.log import EntryType
+from txconsul.scheduling.core_driver import Waiter
 from txconsul.steps import SLICE_SECONDS
 
 #: That includes waking watches and passing on the results. Entries get at least this share of the time.

@@ -12,7 +12,6 @@ from twisted.python.failure import Failure
 from txconsul.consensus.runner import RaftRunner
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.consensus.user_snapshot_restore import UserRestore
-from txconsul.driver import Waiter
 from txconsul.errors import (
     DiskFull,
     NoLeader,
@@ -24,6 +23,7 @@ from txconsul.errors import (
 from txconsul.records.command import SINCE
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import EntryType
+from txconsul.scheduling.core_driver import Waiter
 
 
 class Consensus(RaftRunner):

@@ -17,7 +17,6 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.driver import HOLD
 from txconsul.errors import DiskFull
 from txconsul.interfaces import ILogStore, IRaftTransport, IReservingLogStore, IStableStore
 from txconsul.raft.core import RaftCore
@@ -31,6 +30,7 @@ from txconsul.raft.messages import (
 )
 from txconsul.records.raft.log import Entry, EntryType
 from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.core_driver import HOLD
 from txconsul.storage.disk_thread import Worker
 
 #: How long to wait, in seconds, before term or vote are written again after the disk was full.

@@ -18,11 +18,11 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.consensus.applier import Applier
 from txconsul.consensus.raft_metrics import RaftMetrics
-from txconsul.driver import Waiter
 from txconsul.errors import DiskFull, NoLeader
 from txconsul.raft.core import RaftCore
 from txconsul.records.raft.log import EntryType
 from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.core_driver import Waiter
 
 #: So many bytes of commands do not wait for a sync, because appending many more would make a long turn.
 BATCH_BYTES = 128 * 1024

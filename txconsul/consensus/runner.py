@@ -33,7 +33,6 @@ from txconsul.consensus.snapshot_transfer import SnapshotTransfer
 from txconsul.consensus.snapshots import DiscardedSnapshot, SnapshotPolicy, Snapshots
 from txconsul.consensus.startup import Recovery, Startup, Stored
 from txconsul.consensus.status import ConsensusStatus
-from txconsul.driver import HOLD, Driver
 from txconsul.errors import (
     DiskFailed,
     DiskFull,
@@ -59,6 +58,7 @@ from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import Role
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import NO_TIME, Configuration, Suffrage
+from txconsul.scheduling.core_driver import HOLD, Driver
 from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.storage.disk_thread import Inline, Worker
 

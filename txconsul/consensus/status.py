@@ -9,7 +9,6 @@ from txconsul.consensus.backlog import CommitBacklog
 from txconsul.consensus.disk_writes import Durability
 from txconsul.consensus.raft_metrics import RaftMetrics
 from txconsul.consensus.snapshot_transfer import SnapshotTransfer
-from txconsul.driver import Driver
 from txconsul.errors import NO_SPACE, TxconsulError
 from txconsul.interfaces import ILogStore
 from txconsul.raft.core import RaftCore
@@ -17,6 +16,7 @@ from txconsul.raft.messages import Role
 from txconsul.records.base import Time
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import NO_TIME, Configuration, Suffrage
+from txconsul.scheduling.core_driver import Driver
 
 #: How many entries at the start of the log may be read for the time of the oldest one, and how many bytes.
 _OLDEST_ENTRIES = 4

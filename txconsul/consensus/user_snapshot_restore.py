@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from twisted.internet.defer import Deferred
 
-from txconsul.driver import Waiter
+from txconsul.scheduling.core_driver import Waiter
 
 
 class UserRestore:

@@ -20,7 +20,6 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Selections
 from txconsul.door.leader_context import LeaderContext
 from txconsul.door.read_responses import ReadResponse, ReadResult, T, View
-from txconsul.driver import Waiter
 from txconsul.errors import LeadershipLost, NoLeader, Unavailable
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -36,6 +35,7 @@ from txconsul.records.query import Context, ReadRequest
 from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.gossip import PoolRotation
+from txconsul.scheduling.core_driver import Waiter
 from txconsul.serf.members import Member
 from txconsul.state.catalog.overview import Overview
 from txconsul.state.commands import encode_command

@@ -70,8 +70,9 @@ class Writes:
 
 class _Write(msgspec.Struct, eq=False):
     """
-    One attempt to write: the L{Waiter<txconsul.driver.Waiter>} of its command. The caller's Deferred has no callbacks
-    of the door. A command that was proposed stays pending, and C{after} is called, even if the caller cancels.
+    One attempt to write: the L{Waiter<txconsul.scheduling.core_driver.Waiter>} of its command. The caller's
+    Deferred has no callbacks of the door. A command that was proposed stays pending, and C{after} is called, even if
+    the caller cancels.
 
     @ivar done: the caller's Deferred, until it has fired.
     @ivar rest: makes the reply, if that is not at hand when the command has ended.

@@ -23,7 +23,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.basics.former_names import FormerName
-from txconsul.driver import Driver
 from txconsul.errors import Unavailable
 from txconsul.gossip.files import KeyringFile, SnapshotFile
 from txconsul.gossip.keys import KeyQueries
@@ -31,6 +30,7 @@ from txconsul.gossip.protocol import GossipProtocol, StreamFactory, addr_of, hos
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.scheduling.core_driver import Driver
 from txconsul.serf import outputs as serf
 from txconsul.serf.coalesce import Coalescer, MemberCoalescer, UserEventCoalescer
 from txconsul.serf.keyring_queries import KeyResults

@@ -1,8 +1,9 @@
 """
 A yamux session on a connection.
 
-As with other cores (L{txconsul.driver}), its outputs are handled at the end of the turn, so that all data of a turn is
-sent together. After received data, they are handled immediately, since nothing else in that turn can affect them.
+As with other cores (L{txconsul.scheduling.core_driver}), its outputs are handled at the end of the turn, so that all
+data of a turn is sent together. After received data, they are handled immediately, since nothing else in that turn can
+affect them.
 """
 
 from __future__ import annotations

@@ -38,7 +38,6 @@ from txconsul.connect.leaf_renewal import URGENT_SHARE, Leaf, RequestLeaf
 from txconsul.door.blocking_query import FIRST_VALUE_SECONDS
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import CacheStatus, ReadResponse
-from txconsul.driver import Driver
 from txconsul.errors import Cancelled, PermissionDenied, RequestRefused, TxconsulError, Unavailable, error_text
 from txconsul.following import follow
 from txconsul.interfaces import ICaller
@@ -51,6 +50,7 @@ from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
+from txconsul.scheduling.core_driver import Driver
 from txconsul.steps import Steps
 
 #: A service's certificate is renewed for this long after its last use.

@@ -47,7 +47,6 @@ from txconsul.door.blocking_query import FIRST_VALUE_SECONDS, bounded_seconds
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.read_responses import CacheStatus, ReadResponse, View
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.driver import Driver
 from txconsul.errors import (
     StoredDataDropped,
     TxconsulError,
@@ -60,6 +59,7 @@ from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteReques
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions, ReadRequest
+from txconsul.scheduling.core_driver import Driver
 from txconsul.scheduling.time_slices import TimeSlicer
 
 #: Seconds that a background fetch waits for a change before it is repeated.

@@ -31,12 +31,12 @@ from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.door.retries import blocking_seconds
-from txconsul.driver import Driver
 from txconsul.errors import TxconsulError, drop_frames
 from txconsul.language.duration import SECOND
 from txconsul.methods.all_methods import METHODS
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.deadlines import CallDeadlines
+from txconsul.scheduling.core_driver import Driver
 from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 

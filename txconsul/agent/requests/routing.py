@@ -19,7 +19,6 @@ from txconsul.agent.requests.long_replies import LongReplies
 from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import Read
-from txconsul.driver import Driver
 from txconsul.errors import CallLost
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
@@ -40,6 +39,7 @@ from txconsul.rpc.suspicion import ServerMonitor
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import CALLED
 from txconsul.rpc_api.slow_calls import SlowCalls
+from txconsul.scheduling.core_driver import Driver
 from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.serf.coordinate import distance, have_same_dimensions
 from txconsul.serf.members import Member

@@ -1,4 +1,4 @@
-"""Tests for L{txconsul.driver}."""
+"""Tests for L{txconsul.scheduling.core_driver}."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.driver import HOLD, Driver
+from txconsul.scheduling.core_driver import HOLD, Driver
 
 
 class EchoCore:
