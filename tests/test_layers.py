@@ -34,7 +34,7 @@ PACKAGES = {
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "process", "storage", "system"],
     3: [
-        *("scheduling", "following", "load", "consensus", "gossip"),
+        *("scheduling", "load", "consensus", "gossip"),
         *("rpc", "yamux", "grpc", "http", "http2", "transports"),
     ],
     4: ["door", "methods", "endpoints"],

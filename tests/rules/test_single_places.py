@@ -38,7 +38,7 @@ COMMIT_CHANGE = re.compile(r"(?:log\.|_known_)commit [-+]?= ")
 
 #: The modules with a loop of blocking queries, and why they do not use C{follow}.
 OWN_LOOPS = {
-    "following": "it is follow",
+    "scheduling.query_loop": "it is follow",
     "cli": "commands do not load Twisted",
     "client": "it runs without Twisted, and raises errors to its caller",
     "simulation": "its clients check the agent from outside",
@@ -103,7 +103,7 @@ class SinglePlaceTests(SynchronousTestCase):
         self.assertEqual(matching(has_growing_pause) - {"basics.backoff"}, set(), HINT)
 
     def test_follow(self):
-        """Only L{txconsul.following} repeats a blocking query, where it can be used."""
+        """Only L{txconsul.scheduling.query_loop} repeats a blocking query, where it can be used."""
         found = matching(has_query_loop)
         self.assertEqual({name for name in found if not {name, name.partition(".")[0]} & {*OWN_LOOPS}}, set(), HINT)
 

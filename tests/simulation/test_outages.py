@@ -21,7 +21,7 @@ from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.write_queue import StoredFileQueue
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.basics.backoff import Backoff
-from txconsul.following import ServersBack
+from txconsul.scheduling.query_loop import ServersBack
 from txconsul.storage.disk_thread import Inline
 from txconsul.testing.cache_disk import CacheDisk
 from txconsul.testing.fake_disk import FakeDisk

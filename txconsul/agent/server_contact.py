@@ -18,7 +18,6 @@ from twisted.logger import Logger
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import cancel
 from txconsul.basics.backoff import spread_seconds
-from txconsul.following import ServersBack
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller
 from txconsul.methods.operator import status
@@ -26,6 +25,7 @@ from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context
 from txconsul.rpc.router import Router
+from txconsul.scheduling.query_loop import ServersBack
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import server_of
 

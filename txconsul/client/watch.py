@@ -2,7 +2,8 @@
 Watches: the current value of something, then each new one.
 
 Requests, indexes and the detection of changes are those of C{consul watch}; see L{txconsul.watches.change_detection}.
-The agent's L{txconsul.following.follow} cannot be used: it needs Twisted, runs in the background, and raises no error.
+The agent's L{txconsul.scheduling.query_loop.follow} cannot be used: it needs Twisted, runs in the background,
+and raises no error.
 """
 
 from __future__ import annotations

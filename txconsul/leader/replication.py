@@ -29,7 +29,6 @@ from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
-from txconsul.following import Incomplete, follow
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
@@ -38,6 +37,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.query import Context, QueryOptions
+from txconsul.scheduling.query_loop import Incomplete, follow
 from txconsul.state.commands import encode_command
 from txconsul.steps import Steps
 

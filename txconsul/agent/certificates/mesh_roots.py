@@ -15,7 +15,6 @@ from txconsul.agent.pools.tags import AUTO_ENCRYPT_TAG
 from txconsul.agent.timers import cancel
 from txconsul.basics.backoff import Backoff
 from txconsul.door.method_registry import call_method
-from txconsul.following import follow
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -24,6 +23,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import certificates
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context, QueryOptions
+from txconsul.scheduling.query_loop import follow
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 

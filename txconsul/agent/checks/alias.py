@@ -21,7 +21,6 @@ from txconsul.basics.backoff import Backoff
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import TxconsulError, Unavailable, drop_frames
-from txconsul.following import ServersBack, follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.methods.catalog.reads import node_checks, node_services
@@ -29,6 +28,7 @@ from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult, HealthCheck
 from txconsul.records.query import Context, QueryOptions
+from txconsul.scheduling.query_loop import ServersBack, follow
 
 #: The pause after a failed query.
 RETRY = Backoff(15.0, 15.0)

@@ -31,7 +31,6 @@ from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
 from txconsul.errors import TxconsulError, Unavailable, is_unknown_method
-from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.interfaces import INetwork
 from txconsul.methods import txn
 from txconsul.methods.catalog.external_checks import share_checks
@@ -41,6 +40,7 @@ from txconsul.net.tls.certificates import identity
 from txconsul.records.catalog.external_checks import LEASE_SECONDS, PAGE_ROWS, POLL_SECONDS, ShareReply, ShareRequest
 from txconsul.records.query import Context
 from txconsul.records.txn import TxnOp, TxnRequest, TxnResponse
+from txconsul.scheduling.query_loop import Incomplete, ServersBack, follow
 from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
 

@@ -22,7 +22,6 @@ from txconsul.connect.service_config import resolve
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import PermissionDenied, drop_frames
-from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.methods.mesh.central_config import (
@@ -35,6 +34,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.mesh.service_config import ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.query import Context, QueryOptions
+from txconsul.scheduling.query_loop import follow
 
 #: The pause after a failed query.
 RETRY = Backoff(5.0, 5.0)

@@ -30,7 +30,6 @@ from txconsul.agent.local.first_runs import FirstRuns
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.stored_tokens import TokenTrier
 from txconsul.errors import InvalidRequest
-from txconsul.following import ServersBack
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.entrances import Entrance
@@ -38,6 +37,7 @@ from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.catalog.services import CheckType
 from txconsul.records.health import PASSING, HealthCheck
 from txconsul.records.operator.entrances import FAULT
+from txconsul.scheduling.query_loop import ServersBack
 
 #: Seconds after its timeout at which a built-in check is cancelled.
 TIMEOUT_GRACE_SECONDS = 1.0

@@ -39,7 +39,6 @@ from txconsul.door.blocking_query import FIRST_VALUE_SECONDS
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.errors import Cancelled, PermissionDenied, RequestRefused, TxconsulError, Unavailable, error_text
-from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -51,6 +50,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
 from txconsul.scheduling.core_driver import Driver
+from txconsul.scheduling.query_loop import follow
 from txconsul.steps import Steps
 
 #: A service's certificate is renewed for this long after its last use.

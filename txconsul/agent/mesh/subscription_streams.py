@@ -19,10 +19,10 @@ from txconsul.basics.backoff import Backoff
 from txconsul.codec import json
 from txconsul.door.door_context import DoorContext
 from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError
-from txconsul.following import follow
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.mesh.subscriptions import HEARTBEAT_SECONDS, MeshSubscribeRequest, MeshSubscription
 from txconsul.scheduling.alarm import Alarm
+from txconsul.scheduling.query_loop import follow
 from txconsul.steps import Steps
 
 #: The pauses after a failed query.

@@ -16,11 +16,11 @@ from txconsul.agent.watches.actions import Handler
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
 from txconsul.errors import TxconsulError
-from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.http.streaming import whole_body
 from txconsul.metrics.jobs import Job
+from txconsul.scheduling.query_loop import Incomplete, ServersBack, follow
 from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.watches.change_detection import RETRY, ChangeDetector, Cursor, WatchUpdate
 

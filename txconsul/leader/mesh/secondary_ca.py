@@ -28,7 +28,6 @@ from txconsul.connect.ca_settings import changes_key
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.errors import InvalidRequest, TxconsulError
-from txconsul.following import follow
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
@@ -42,6 +41,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARoot
 from txconsul.records.mesh.certificate_requests import CASignRequest
 from txconsul.records.query import Context, QueryOptions
+from txconsul.scheduling.query_loop import follow
 from txconsul.state.store import Store
 
 #: How long the blocking query for the primary's roots may take, in seconds.

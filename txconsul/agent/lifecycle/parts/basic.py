@@ -26,10 +26,10 @@ from txconsul.agent.tokens.agent_tokens import AgentTokens, token_file
 from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.own_files import SECURED_AGENT_FILE
-from txconsul.following import ServersBack
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import JobRegistry
 from txconsul.records.operator.entrances import CONNECTIONS
+from txconsul.scheduling.query_loop import ServersBack
 from txconsul.storage.file_writer import FileWriter
 from txconsul.system.host import CPUTimes
 

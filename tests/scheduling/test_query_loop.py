@@ -1,4 +1,4 @@
-"""Tests for L{txconsul.following}."""
+"""Tests for L{txconsul.scheduling.query_loop}."""
 
 import gc
 import weakref
@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.basics.backoff import Backoff
 from txconsul.errors import Cancelled, NoLeader, PermissionDenied
-from txconsul.following import UNCHANGED, Incomplete, follow
 from txconsul.metrics.jobs import GRACE_SECONDS, KINDS, Job
+from txconsul.scheduling.query_loop import UNCHANGED, Incomplete, follow
 
 
 class FollowTests(SynchronousTestCase):
