@@ -34,7 +34,7 @@ PACKAGES = {
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "process", "storage", "system"],
     3: [
-        *("scheduling", "load", "consensus", "gossip"),
+        *("scheduling", "consensus", "gossip"),
         *("rpc", "yamux", "grpc", "http", "http2", "transports"),
     ],
     4: ["door", "methods", "endpoints"],
@@ -57,11 +57,11 @@ BEYOND = {
     "net": ["system"],
     "process": ["net", "system"],
     "storage": ["system"],
-    "door": ["acl", "caching", "connect", "load", "scheduling", "serf", "state"],
+    "door": ["acl", "caching", "connect", "scheduling", "serf", "state"],
     "methods": ["acl", "caching", "connect", "serf", "state"],
-    "api": ["http", "load", "scheduling"],
+    "api": ["http", "scheduling"],
     "ui": ["http"],
-    "dns": ["load", "scheduling"],
+    "dns": ["scheduling"],
     "rpc_api": ["grpc", "rpc", "scheduling"],
 }
 

@@ -18,10 +18,10 @@ from txconsul.agent.server.raft_data.checks import RaftData
 from txconsul.agent.server.separate_clusters import SeparateClusters
 from txconsul.consensus.backlog import CommitBacklog
 from txconsul.errors import Corrupt
-from txconsul.load import Load
 from txconsul.raft.replication import Leadership
 from txconsul.raft.slow_disk import DiskAction, DiskWatch
 from txconsul.rpc import suspicion
+from txconsul.scheduling.load_meter import Load
 from txconsul.serf import rejoining
 from txconsul.serf.rejoining import OwnCluster
 from txconsul.serf.snapshot import Snapshot

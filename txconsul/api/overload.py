@@ -21,8 +21,8 @@ from twisted.python.failure import Failure
 from txconsul.api.request_target import BadQuery, TooManyParameters, parse_query
 from txconsul.http.request import Request
 from txconsul.http.server import GoneClients
-from txconsul.load import NAME_LENGTH_MAX, Load
 from txconsul.records.operator.entrances import HTTP
+from txconsul.scheduling.load_meter import NAME_LENGTH_MAX, Load
 
 #: A client that closes sooner after its request may only have closed its sending side.
 GIVE_UP_SECONDS_MIN = 0.05

@@ -34,7 +34,6 @@ from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
 from txconsul.language.ip_addresses import parse_ip
-from txconsul.load import Load
 from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -42,6 +41,7 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.operator.entrances import HTTP
 from txconsul.records.query import Context, FromAddress
 from txconsul.records.secrets import same_secret
+from txconsul.scheduling.load_meter import Load
 from txconsul.scheduling.time_slices import FairQueue
 from txconsul.steps import Steps, finish
 

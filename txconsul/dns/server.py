@@ -54,13 +54,13 @@ from txconsul.dns.weights import Weigher, WeightedHosts
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
-from txconsul.load import Load
 from txconsul.methods.catalog.reads import health_service_nodes
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.operator.entrances import DNS, OWN_TOKEN
 from txconsul.records.query import Context
+from txconsul.scheduling.load_meter import Load
 
 #: Open TCP connections: each needs a file descriptor.
 CONNECTIONS_MAX = 1024

@@ -22,12 +22,12 @@ from txconsul.basics.sized_cache import Budget
 from txconsul.door.agent_context import AgentContext, AgentIntrospection, require_part
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse, T, View
-from txconsul.load import Load
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.query import ITSELF, Context
+from txconsul.scheduling.load_meter import Load
 from txconsul.scheduling.time_slices import FairQueue, TimeSlicer
 from txconsul.serf.coordinate import ORIGIN
 

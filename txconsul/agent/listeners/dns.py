@@ -16,10 +16,10 @@ from txconsul.dns.settings import DNSSettings, valid_ttl
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.language.ip_addresses import parse_ip, unmapped
-from txconsul.load import Load
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.host_names import datagram_address
 from txconsul.net.lookups import look_up
+from txconsul.scheduling.load_meter import Load
 
 #: The default port of DNS servers.
 DNS_PORT = 53

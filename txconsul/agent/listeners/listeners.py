@@ -47,13 +47,13 @@ from txconsul.errors import Unavailable
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.server import Application, HTTPFactory
 from txconsul.interfaces import INetwork
-from txconsul.load import Load
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.tls.contexts import RenewableOptions, wrap
 from txconsul.process.own_process import CannotStart
 from txconsul.records.operator import entrances
 from txconsul.records.operator.doctor import RequestCounts
+from txconsul.scheduling.load_meter import Load
 
 if TYPE_CHECKING:
     from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal

@@ -1,4 +1,4 @@
-"""Tests for L{txconsul.load}."""
+"""Tests for L{txconsul.scheduling.load_meter}."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import CallLost
-from txconsul.load import (
+from txconsul.metrics.metrics import Metrics
+from txconsul.scheduling.load_meter import (
     ASK_SECONDS,
     DATACENTERS_MAX,
     HOLD_SECONDS,
@@ -15,7 +16,6 @@ from txconsul.load import (
     REPLY_SECONDS_MAX,
     Load,
 )
-from txconsul.metrics.metrics import Metrics
 from txconsul.testing.clock import ProcessClock, SimulatedClock
 
 
