@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from tests.agent.configuring import ConfigurationTestCase, host_info
 from tests.leader.secure.founded import member, server_member
 from tests.net.tls.issued import authority, certificate_pem
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.protection import comparison
 from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
 from txconsul.agent.protection.raft_data import RaftDataRecorder

@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.leader.secure.founded import member
 from tests.methods.acl.permitted import EndpointTestCase, permitted, without_each
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.doctor import problem_groups
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.own_problems import OwnProblems
@@ -19,7 +20,6 @@ from txconsul.agent.doctor.promotion_check import PromotionChecker
 from txconsul.agent.doctor.reporter import Reporter
 from txconsul.agent.doctor.token_check import permissions_of
 from txconsul.agent.doctor.waiting import first_result
-from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.timeline.events import member_events
 from txconsul.agent.timeline.findings import FindingHistory
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR

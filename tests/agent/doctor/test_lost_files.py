@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.server.raft_data.servers import MANY_SEGMENTS, Group, accepted, snapshots
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.doctor.missing.files import DataFiles, SocketFiles
-from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.local.persistence import DefinitionFiles, PersistedService
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.raft.log import Configuration

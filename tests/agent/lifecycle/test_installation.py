@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.lifecycle.installation import CHECK_SECONDS, InstallationCheck
 from txconsul.storage.disk_thread import Inline
 

@@ -21,7 +21,7 @@ from tests.leader.secure.founded import (
     record,
     server_member,
 )
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.secure import exchange, secured_agent, server_calls, setup_service, start, wan_members
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp
 from txconsul.agent.secure.default_tokens import DefaultTokenGuard

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.records.operator.client_problems import ACLS_OFF
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 

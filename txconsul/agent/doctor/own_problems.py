@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.local.local_state import LocalState
 from txconsul.errors import NO_SPACE, NoLeader, PermissionDenied, is_acl_not_found

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates, secured_certificates
 from txconsul.agent.doctor.copies import CopyAnnouncer
@@ -21,7 +22,6 @@ from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.own_problems import HANGING_SECONDS
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.probes import Probes
-from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools

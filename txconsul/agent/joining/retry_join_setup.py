@@ -15,8 +15,8 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.checks.programs import Start
-from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.joining.discovery import Discovery
 from txconsul.agent.joining.entry_lookups import EntryLookups
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin

@@ -17,7 +17,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.joining.discovery import is_discovered
 from txconsul.agent.joining.retry_join import Find
 from txconsul.agent.pools.join_addresses import resolve

@@ -9,7 +9,7 @@ from pathlib import Path
 from twisted.internet.interfaces import IReactorTime
 
 import txconsul
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.timers import PeriodicService
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import NEEDS_RESTART

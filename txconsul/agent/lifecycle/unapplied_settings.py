@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.listeners.https import serves_envoys
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.schema import SETTINGS

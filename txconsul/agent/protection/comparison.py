@@ -18,7 +18,7 @@ from txconsul.configuration.protection_file import IN_GROUP
 from txconsul.records.operator.client_problems import FORMER_SERVER, NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN
 
 if TYPE_CHECKING:
-    from txconsul.agent.doctor.warnings import AgentWarnings
+    from txconsul.agent.agent_warnings import AgentWarnings
     from txconsul.agent.pools.pools import Pools
     from txconsul.agent.reloadable import Change
     from txconsul.agent.secure.secured_agent import SecuredAgent

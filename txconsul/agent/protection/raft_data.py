@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.protection.record import ProtectionFile
 from txconsul.agent.server.datacenter_members import servers_in
 from txconsul.configuration.protection_file import ALONE, IN_GROUP

@@ -16,7 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens.agent_tokens import DEFAULT_KINDS, AgentTokens, kind_of
 from txconsul.basics.backoff import Backoff

@@ -8,9 +8,9 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.destination_worker import HANG_SECONDS, HANGS
-from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.joining.server_search import HostPort
 from txconsul.agent.pools.pools import Pools

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.logger import Logger
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.secure.agent_file import CannotSetUp
 from txconsul.agent.secure.given_invitation import is_of_own_cluster, read_invitation

@@ -15,7 +15,7 @@ from twisted.internet.task import Clock
 from simulation.network import Network, Transport
 from tests.agent.server.plugin_backend import Plugin
 from tests.consensus.host import TIMING, WordMachine
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.server.backends import Backend, OpenBackend
 from txconsul.agent.server.peers_file import find_peers_file
 from txconsul.agent.server.raft_data.recorder import ProgressRecorder

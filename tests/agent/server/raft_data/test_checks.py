@@ -21,7 +21,7 @@ from tests.agent.server.raft_data.servers import (
     snapshots,
     start,
 )
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.server.backends import Backend
 from txconsul.agent.server.raft_data.recorder import WRITE_SECONDS, ProgressRecorder
 from txconsul.errors import TxconsulError

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from twisted.logger import Logger
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.records.operator.client_problems import LOST_DATA_FILES, LOST_SOCKET
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import HasNeededFiles

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from twisted.python.failure import Failure
 
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.doctor.missing.files import DataFiles, SocketFiles
-from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
 from txconsul.agent.listeners.limited_network import LimitedNetwork

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.timers import PeriodicService
 from txconsul.consensus import Consensus
 from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT

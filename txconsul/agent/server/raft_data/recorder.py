@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
-from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress, entry_checksum
 from txconsul.agent.server.raft_data.set_aside import set_aside_copies, way_back
 from txconsul.agent.timers import PeriodicService
