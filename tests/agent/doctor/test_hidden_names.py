@@ -19,7 +19,7 @@ from txconsul.agent.doctor.problem_sender import obstacle_of
 from txconsul.agent.doctor.promotion_check import PromotionChecker
 from txconsul.agent.doctor.reporter import Reporter
 from txconsul.agent.doctor.token_check import permissions_of
-from txconsul.agent.doctor.waiting import first_result
+from txconsul.agent.timed_calls import first_result
 from txconsul.agent.timeline.events import member_events
 from txconsul.agent.timeline.findings import FindingHistory
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR

@@ -19,9 +19,9 @@ from txconsul.agent.doctor.gossip_keys import KeyComparison, PingedMembers
 from txconsul.agent.doctor.last_writes import LastWrites
 from txconsul.agent.doctor.problem_groups import ProblemGroups
 from txconsul.agent.doctor.problem_sender import REPLY_SECONDS, repeat_seconds
-from txconsul.agent.doctor.waiting import within
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import within
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest

@@ -19,7 +19,10 @@ from txconsul.agent.doctor.reporter import Reporter, servers_in
 from txconsul.agent.doctor.server_reports import REPORT_SECONDS, ServerReports, runs_txconsul
 from txconsul.agent.doctor.start_times import StartTimes
 from txconsul.agent.doctor.token_check import permissions_of
-from txconsul.agent.doctor.waiting import (
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.tags import is_waiting_replica
+from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import (
     HEAD_START_SECONDS,
     AllFailed,
     error_message,
@@ -27,9 +30,6 @@ from txconsul.agent.doctor.waiting import (
     raise_own_class,
     within,
 )
-from txconsul.agent.pools.pools import Pools
-from txconsul.agent.pools.tags import is_waiting_replica
-from txconsul.agent.requests.routing import Routing
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext

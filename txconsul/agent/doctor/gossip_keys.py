@@ -11,8 +11,8 @@ from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from txconsul.agent.doctor.own_obstacle import PING_SECONDS, obstacle_in
 from txconsul.agent.doctor.problem_groups import ProblemGroups
-from txconsul.agent.doctor.waiting import within
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.timed_calls import within
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import CallTimedOut
 from txconsul.gossip.pool import GossipPool

@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from twisted.internet.defer import Deferred, DeferredList, gatherResults
 from twisted.python.failure import Failure
 
-from txconsul.agent.doctor.waiting import error_message, within
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.timed_calls import error_message, within
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server, call_method
 from txconsul.errors import TxconsulError

@@ -11,7 +11,7 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.protocol import Factory, Protocol
 from twisted.python.failure import Failure
 
-from txconsul.agent.doctor.waiting import error_message, within
+from txconsul.agent.timed_calls import error_message, within
 from txconsul.interfaces import INetwork
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.operator.doctor import RPC_PURPOSE, ClosedPort, SilentServer

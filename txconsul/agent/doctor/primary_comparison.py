@@ -8,9 +8,9 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.doctor.waiting import within
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import within
 from txconsul.agent.timers import PeriodicService, cancel, in_background
 from txconsul.connect.certificate_parsing import root_record
 from txconsul.errors import TxconsulError

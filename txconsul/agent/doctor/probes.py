@@ -12,8 +12,8 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.commit_probe import CommitProbe
-from txconsul.agent.doctor.waiting import error_message, raise_own_class, within
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import error_message, raise_own_class, within
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.method_registry import as_server, call_method

@@ -18,9 +18,9 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.doctor.own_problems import OwnProblems
-from txconsul.agent.doctor.waiting import raise_own_class, within
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import raise_own_class, within
 from txconsul.agent.timers import cancel, in_background
 from txconsul.errors import (
     CallLost,

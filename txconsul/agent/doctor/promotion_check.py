@@ -13,9 +13,9 @@ from twisted.internet.defer import Deferred
 from txconsul.agent.doctor.member_history import known_server
 from txconsul.agent.doctor.reporter import servers_in
 from txconsul.agent.doctor.token_check import permissions_of
-from txconsul.agent.doctor.waiting import AllFailed, first_result, raise_own_class, within
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import AllFailed, first_result, raise_own_class, within
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import in_steps

@@ -12,8 +12,8 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.certificates import mesh_certificates
-from txconsul.agent.doctor.waiting import after, error_message, within
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import after, error_message, within
 from txconsul.errors import RemoteError, ServerUnreachable, TxconsulError, drop_frames
 from txconsul.methods.operator import status
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -12,7 +12,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.doctor.waiting import HEAD_START_SECONDS, AllFailed, first_result
+from txconsul.agent.timed_calls import HEAD_START_SECONDS, AllFailed, first_result
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR, RemoteTokenResolver
 from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResolver
 from txconsul.door.authorizer import Authorizer, TokenUnresolved

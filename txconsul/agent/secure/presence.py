@@ -12,9 +12,9 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.doctor.waiting import HEAD_START_SECONDS, first_result
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.agent.timed_calls import HEAD_START_SECONDS, first_result
 from txconsul.agent.timers import cancel, in_background
 from txconsul.basics.backoff import Backoff
 from txconsul.errors import TxconsulError

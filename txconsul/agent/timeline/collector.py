@@ -11,9 +11,9 @@ from twisted.internet.defer import Deferred, DeferredList
 
 from txconsul.agent.doctor.reporter import servers_in
 from txconsul.agent.doctor.server_reports import runs_txconsul
-from txconsul.agent.doctor.waiting import HEAD_START_SECONDS, AllFailed, first_result, raise_own_class, within
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import HEAD_START_SECONDS, AllFailed, first_result, raise_own_class, within
 from txconsul.agent.timeline.merging import merge
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext

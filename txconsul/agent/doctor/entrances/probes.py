@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.doctor.waiting import within
+from txconsul.agent.timed_calls import within
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.configuration.agent_configuration import AgentConfiguration

@@ -10,9 +10,9 @@ from twisted.internet.defer import Deferred, DeferredList
 from twisted.logger import Logger
 
 from txconsul.agent.doctor.measuring.link_probe import MEASURING_SECONDS_MAX, LinkProbe
-from txconsul.agent.doctor.waiting import after
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timed_calls import after
 from txconsul.gossip.pool import GossipPool
 from txconsul.methods.operator import status
 from txconsul.net.shared_results import SharedResults

@@ -11,7 +11,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.task import deferLater
 
-from txconsul.agent.doctor.waiting import error_message, within
+from txconsul.agent.timed_calls import error_message, within
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.takeover import Servers

@@ -6,7 +6,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.doctor.waiting import AllFailed, first_result
+from txconsul.agent.timed_calls import AllFailed, first_result
 from txconsul.errors import PermissionDenied, ServerUnreachable
 from txconsul.net.shared_results import SharedResults
 

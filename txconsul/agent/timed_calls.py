@@ -1,4 +1,4 @@
-"""How the doctor waits: never for long, and never for one server alone."""
+"""Calls to servers that never wait for long, and never for one server alone."""
 
 from __future__ import annotations
 
