@@ -117,6 +117,7 @@ main() {
   done
   work=$(mktemp -d) || exit
   trap 'rm -rf "$work"' EXIT
+  head -n 1 /proc/stat >"$work/cpu-times" 2>/dev/null  # for the idle time, where the system reports it
   [ $# -gt 0 ] || usual_stages 3>&1
   [ -z "$is_all" ] || release_stages 3>&1
   for name; do
