@@ -1,5 +1,21 @@
 """
-The agent (layer 6). Begin with C{lifecycle}, which puts all other packages together. C{delegate.py} declares what a
-server agent and a client agent have in common; C{server/delegate.py} and C{client_delegate.py} implement it. The first
-lines of each folder say what it contains.
+The agent (layer 6). Begin with C{lifecycle}, which puts all other folders together. C{delegate.py} declares what a
+server agent and a client agent have in common; C{server/delegate.py} and C{client_delegate.py} implement it.
+
+The folders, by their purpose. The first lines of each say more.
+
+  - Starting and stopping: C{lifecycle} starts, reloads and stops the agent. C{listeners} opens its ports, and
+    C{protection} checks that the data directory fits the configuration.
+  - Membership: C{pools} runs gossip, and C{joining} finds other agents.
+  - Being a server: C{server} runs Raft and the replicated state. C{snapshots} takes scheduled backups.
+  - Reaching servers: C{requests} chooses a server and caches responses. C{streaming} subscribes to the health of
+    services, and C{stored} keeps data on disk for a start without servers.
+  - Services: C{local} has this agent's registrations, and C{checks} runs their health checks. C{external_checks} runs
+    those of nodes without an agent. C{watches} calls users' programs when data changes.
+  - The mesh: C{mesh} has the certificates of services and configures their proxies. C{grpc_services} serves proxies
+    that have no agent.
+  - Security: C{tokens} resolves ACL tokens, and C{certificates} has the agent's own certificate. C{secure} and
+    C{auto_config} are the two ways in which an agent gets its credentials from the servers.
+  - Observation: C{logs}, C{monitoring} and C{introspection} report on this agent. C{doctor} and C{timeline} collect
+    reports from the cluster, and C{object_check} finds stored objects that cannot be used.
 """
