@@ -59,7 +59,11 @@ def _records(kind: type[Record] = Record) -> Iterator[type[Record]]:
 
 
 def wire_names() -> list[str]:
-    """The fields of all records, the methods between agents, and the numbers of messages and log entries."""
+    """
+    Return the lines of C{wire.txt}: records, their fields, methods, and the numbers of messages and log entries.
+
+    Each field has a line of its own. Adding a field then only adds a line, and a missing line is always a removal.
+    """
     for module in walk_packages(txconsul.__path__, "txconsul."):
         if not module.name.endswith("__main__"):
             import_module(module.name)
@@ -68,8 +72,8 @@ def wire_names() -> list[str]:
     for record in _records():
         # The snapshots of proxies are never sent or stored.
         if record.__module__.startswith("txconsul.") and not record.__module__.startswith("txconsul.xds."):
-            fields = sorted(field.encode_name for field in msgspec.structs.fields(record))
-            found.add(f"record {record.__name__}: {' '.join(fields)}")
+            found.add(f"record {record.__name__}")
+            found |= {f"record {record.__name__}.{field.encode_name}" for field in msgspec.structs.fields(record)}
     return sorted(found)
 
 
@@ -83,7 +87,7 @@ def _find(name: str) -> None:
 
 
 class NamesTests(SynchronousTestCase):
-    """What was there is there."""
+    """Names that others depend on are not removed or changed."""
 
     def test_wire(self) -> None:
         """Names and numbers on the wire and on disk stay, and new ones are recorded."""

@@ -4,6 +4,7 @@ The settings of a server, from the agent's configuration.
 
 from __future__ import annotations
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from txconsul.agent.reloadable import Part, at_once
@@ -15,7 +16,6 @@ from txconsul.language.duration import SECOND
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS
 from txconsul.methods.kv.sessions import SESSION_TTL_MIN
 from txconsul.raft.timing import Timing
-from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.kv.replication import KeyReplication
@@ -27,9 +27,9 @@ from txconsul.state.kv_events.history import HistoryLimits
 _AUTHORITY_DEFAULTS = {"LeafCertTTL": "72h", "IntermediateCertTTL": "8760h", "RootCertTTL": "87600h"}
 
 
-class ServerSettings(Record, frozen=True):
+class ServerSettings(Struct, frozen=True, kw_only=True):
     """
-    The configuration of a server.
+    The part of the agent's configuration that a server needs. It is never sent or stored.
 
     @ivar id: the node's UUID.
     @ivar address: the address of its Raft, C{host:port}.
@@ -38,7 +38,7 @@ class ServerSettings(Record, frozen=True):
     @ivar read_replica: it is meant to have no vote.
     @ivar follower_reads: serve linearizable reads also while not leading.
     @ivar session_ttl_min: ns.
-    @ivar any_key: keys with dot segments may be written (C{disable_kv_key_validation}).
+    @ivar any_key: keys with dot segments or a leading slash may be written.
     @ivar default_query_time: seconds that a blocking query waits by default; C{max_query_time}: at most.
     @ivar hold_timeout: seconds that a request waits for a leader (Consul's C{rpc_hold_timeout}).
     @ivar autopilot: the first settings of a new group.
