@@ -155,7 +155,7 @@ class OperationTests(SynchronousTestCase):
     def test_keyRulesDisabled(self) -> None:
         """The settings that allow such keys apply to transactions too."""
         self.asking = Asking(keep_unprintable=True)
-        self.asking.served.leader.any_key = True
+        self.asking.served.leader.disable_kv_key_validation = True
         self.results(*[{"KV": {"Verb": "set", "Key": key}} for key in ("/a", "a/../b", "a\nb")])
 
     def test_serviceNames(self) -> None:

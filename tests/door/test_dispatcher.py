@@ -361,7 +361,7 @@ class KVTests(SynchronousTestCase):
             self.assertIsNone(served.call("KVS.Get", get(key)).value)
         for key in (b".hidden/a..b", b"...", b"a.b/c."):
             self.successResultOf(served.call("KVS.Apply", put(key)))
-        served.leader.any_key = True
+        served.leader.disable_kv_key_validation = True
         self.successResultOf(served.call("KVS.Apply", put(b"a/../b")))
 
     def test_lockDelay(self) -> None:

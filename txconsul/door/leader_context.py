@@ -95,7 +95,7 @@ class LeaderContext:
     @ivar new_id: makes a random UUID.
     @ivar wall: the time of day, in ns since 1970.
     @ivar session_ttl_min: nanoseconds.
-    @ivar any_key: keys with dot segments or a leading slash may be written.
+    @ivar disable_kv_key_validation: keys with dot segments or a leading slash may be written.
     @ivar servers_without: returns the names of the servers of all datacenters that do not announce a feature.
     @ivar consul_servers: returns the servers of this datacenter that run Consul.
     @ivar has_seen_named_ports: a write has concerned an instance with named ports, so a pending one may have some.
@@ -106,7 +106,7 @@ class LeaderContext:
     new_id: Callable[[], str]
     session_ttl_min: int
     datacenter: str
-    any_key: bool = False
+    disable_kv_key_validation: bool = False
     _: KW_ONLY
     wall: Callable[[], int]
     lock_delays: LockDelays

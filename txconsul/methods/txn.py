@@ -129,7 +129,7 @@ def _validate_key_operation(store: Store, op: TxnKVOp, authorizer: Authorizer, l
         raise _InvalidOperation(f"failed to lock key {quote(key)} due to lock delay")
     # clients drop a leading slash from the names that they read and delete
     is_unreachable = op.verb in STORING_VERBS and key.startswith(b"/") and store.kv.get(key)[1] is None
-    if is_unreachable and leader is not None and not leader.any_key:
+    if is_unreachable and leader is not None and not leader.disable_kv_key_validation:
         raise _InvalidOperation(
             f"Invalid key name {quote(key)}: it may not begin with '/'."
             " See disable_kv_key_validation in the agent configuration."

@@ -232,7 +232,7 @@ class ServerService(ReportingMultiService, Observer):
             environment.new_id,
             settings.session_ttl_min,
             settings.datacenter,
-            any_key=settings.any_key,
+            disable_kv_key_validation=settings.disable_kv_key_validation,
             wall=environment.wall_ns,
             lock_delays=lock_delays,
             positions=positions,

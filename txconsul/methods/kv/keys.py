@@ -149,7 +149,7 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
             check_deleted_prefix(leader, entry.key)
     elif op in WRITE_VERBS or op == "check-not-exists":
         authorizer.require("write", "key", entry.key)
-        if op in STORING_VERBS and b"." in entry.key and leader is not None and not leader.any_key:
+        if op in STORING_VERBS and b"." in entry.key and leader is not None and not leader.disable_kv_key_validation:
             _refuse_dot_segments(entry.key)
     elif op in _CHECK_VERBS:
         authorizer.require("read", "key", entry.key)
