@@ -35,6 +35,7 @@ nav:
   - Home: README.md
   - docs/getting-started.md
   - docs/tutorial.md
+  - docs/walk-through.md
   - docs/concepts.md
   - Operate:
       - docs/configuration.md

@@ -1,4 +1,4 @@
-# The client agent in README. On a machine of its own, it does not need this file.
+# The client agent in docs/walk-through.md. On a machine of its own, it does not need this file.
 node_name = "client1"
 data_dir  = "data/client"
 bind_addr = "127.0.0.1"

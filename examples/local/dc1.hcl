@@ -1,4 +1,4 @@
-# The server of dc1 in README. On a machine of its own, it does not need this file.
+# The server of dc1 in README and docs/walk-through.md. On a machine of its own, it does not need this file.
 node_name = "server1"
 data_dir  = "data/dc1"
 bind_addr = "127.0.0.1"

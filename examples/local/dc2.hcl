@@ -1,4 +1,4 @@
-# The server of dc2 in README. On a machine of its own, it does not need this file.
+# The server of dc2 in docs/walk-through.md. On a machine of its own, it does not need this file.
 node_name = "server2"
 data_dir  = "data/dc2"
 bind_addr = "127.0.0.1"

@@ -1,4 +1,4 @@
-"""README's examples of two datacenters and of the mesh."""
+"""The examples below README's headings, and those of docs/walk-through.md."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import tempfile
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -37,11 +38,14 @@ react(main)
 #: A test must not change its Python environment, so the package goes on the path. C{.ci/example} installs it.
 _PIP = 'pip() { PYTHONPATH="$PYTHONPATH:$(realpath "$2")"; }'
 _STATUS = "The command's exit status: "
+_WALK_THROUGH = "docs/walk-through.md"
+#: Commands that keep a reader's terminal busy until Ctrl-C.
+_FOREGROUND = re.compile(r"(twist txconsul|txconsul demo -)[^&]*")
 
 
-def section(heading: str) -> str:
-    """Return the text below one of README's headings."""
-    return (ROOT / "README.md").read_text("utf-8").partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+def section(heading: str, page: str = "README.md") -> str:
+    """Return the text below one of a page's headings."""
+    return (ROOT / page).read_text("utf-8").partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
 
 
 class MeshTests(ProcessTestCase):
@@ -63,19 +67,23 @@ class MeshTests(ProcessTestCase):
         self.assertEqual((caller.wait(), caller.lines[-1]), (0, "hello"), caller.output)
 
 
-class DatacentersTests(SynchronousTestCase):
+class ShellTests(SynchronousTestCase):
     """The commands run word for word in one shell. It has a network namespace, so README's ports are free."""
 
     def setUp(self) -> None:
         """Start the shell beside a copy of the examples. All its programs end with it."""
-        if reason := skip_reason("bash", "curl") or (None if find_spec("autobahn") else "autobahn is not installed"):
+        if reason := skip_reason("bash", "curl", "dig") or (
+            None if find_spec("autobahn") else "autobahn is not installed"
+        ):
             raise SkipTest(reason)
         self.directory = Path(self.mktemp()).absolute()
         shutil.copytree(ROOT / "examples", self.directory / "examples", ignore=shutil.ignore_patterns("data"))
+        (self.directory / "docs").mkdir()
+        temporary = self.enterContext(tempfile.TemporaryDirectory())
         shell = subprocess.Popen(
             [*ISOLATED, "timeout", "-sKILL", str(3 * DEADLINE_SECONDS), "bash"],
             cwd=self.directory,
-            env=environment(PATH=f"{Path(sys.executable).parent}:{environment()['PATH']}"),
+            env=environment(PATH=f"{Path(sys.executable).parent}:{environment()['PATH']}", TMPDIR=temporary),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -98,7 +106,7 @@ class DatacentersTests(SynchronousTestCase):
 
     def complaint(self, command: str) -> str:
         """Return the last command with its output, and the ends of the agents' logs."""
-        logs = self.directory.glob("examples/local/*.log")
+        logs = [*self.directory.glob("*.log"), *self.directory.glob("examples/local/*.log")]
         return "\n".join([command, *self.lines, *(log.read_text()[-2000:] for log in logs)])
 
     def check(self, command: str, *shown: str) -> None:
@@ -108,14 +116,27 @@ class DatacentersTests(SynchronousTestCase):
         elif not self.succeeds(command, list(shown)):
             self.fail(self.complaint(command))
 
-    def follow(self, heading: str) -> list[str]:
+    def follow(self, heading: str, page: str = "README.md") -> list[str]:
         """Run the commands below a heading, and return their output."""
-        (block,) = blocks(section(heading))
+        return [line for block in blocks(section(heading, page)) for line in self.run_block(block)]
+
+    def run_block(self, block: list[str]) -> list[str]:
+        """Run the commands of a block, and return their output."""
         output = []
         for command, shown in steps(block):
-            self.check(command.removeprefix("$ "), *shown)
+            command = command.removeprefix("$ ")
+            if _FOREGROUND.fullmatch(command):
+                self.check(f"{command} >foreground.log 2>&1 &")
+                self.check("sleep 1; cat foreground.log", *shown, "...")
+            else:
+                self.check(command, *shown)
             output += self.lines
         return output
+
+    def start_first_server(self) -> None:
+        """Start the server of README's first command, and store a key there."""
+        self.check("twist txconsul --server --dc dc1 >first.log &")
+        self.check("sleep 1; txconsul kv put greeting hello", "Success!...")
 
     def assertProtected(self, transport: str) -> None:
         """The server of dc1 has this transport on the WAN, a gossip key there, and mutual TLS for RPC."""
@@ -126,16 +147,34 @@ class DatacentersTests(SynchronousTestCase):
         for setting in ("VerifyIncoming", "VerifyOutgoing", "VerifyServerHostname"):
             self.assertIs(agent["DebugConfig"]["TLS"]["InternalRPC"][setting], True, setting)
 
-    def test_besideFirstServer(self) -> None:
+    def test_service(self) -> None:
+        """DNS returns README's service while its web server runs, and not afterwards."""
+        self.start_first_server()
+        self.follow("Find a service by DNS")
+
+    def test_demo(self) -> None:
+        """README's demo forwards a write to dc2, and its restarted proxy works without servers."""
+        self.follow("Run two datacenters")
+        self.follow("Keep a certificate without servers")
+
+    def test_transports(self) -> None:
+        """README's secured server starts with each of the two transports."""
+        for block, transport in zip(blocks(section("Choose a transport")), ("tls", "websocket"), strict=True):
+            self.run_block(block)
+            self.check("sleep 1; txconsul env -management -data-dir data/dc1 >variables && . ./variables")
+            self.check("sleep 1; txconsul kv put greeting hello", "Success!...")
+            self.assertProtected(transport)
+            self.check("kill $!; wait $!")
+
+    def test_walkThrough(self) -> None:
         """The three sections work while the first server runs, and the shell reaches that server again afterwards."""
-        self.check("twist txconsul --server --dc dc1 >first.log &")
-        self.check("sleep 1; txconsul kv put greeting hello", "Success!...")
-        self.follow("Join two datacenters over TLS")
+        self.start_first_server()
+        self.follow("Join two datacenters over TLS", _WALK_THROUGH)
         self.assertProtected("tls")
-        self.follow("Swap in a transport")
+        self.follow("Swap in a transport", _WALK_THROUGH)
         self.assertProtected("websocket")
-        output = self.follow("Keep a certificate without servers")
+        output = self.follow("Keep a certificate without servers", _WALK_THROUGH)
         with_servers, without_servers = (line for line in output if "SerialNumber" in line)
         self.assertEqual(without_servers, with_servers)
         self.check("txconsul kv get greeting", "hello")
-        self.check("ls examples/local", "client.hcl", "dc1.hcl", "dc2.hcl")
+        self.check("ls examples/local", "client.hcl", "dc1.hcl", "dc2.hcl", "web.hcl")
