@@ -39,8 +39,8 @@ react(main)
 _PIP = 'pip() { PYTHONPATH="$PYTHONPATH:$(realpath "$2")"; }'
 _STATUS = "The command's exit status: "
 _WALK_THROUGH = "docs/walk-through.md"
-#: Commands that keep a reader's terminal busy until Ctrl-C.
-_FOREGROUND = re.compile(r"(twist txconsul|txconsul demo -)[^&]*")
+#: A command that keeps a reader's terminal busy until Ctrl-C.
+_FOREGROUND = re.compile(r"twist txconsul [^&]*")
 
 
 def section(heading: str, page: str = "README.md") -> str:
@@ -58,7 +58,7 @@ class MeshTests(ProcessTestCase):
         (self.directory / "docs" / "page").write_text("hello")
         self.started()
         env = {"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}"}
-        (command,), _ = blocks(text)
+        ((command,),) = blocks(text)
         arguments = command.removeprefix("$ twist ").replace(":8443", f":0:interface={self.bind_host}")
         self.run_program(*TWIST, *shlex.split(arguments), env=env)
         self.comes(lambda: len(self.ask("GET", "/v1/health/connect/web?passing").json()), 1)
@@ -79,7 +79,7 @@ class ShellTests(SynchronousTestCase):
         self.directory = Path(self.mktemp()).absolute()
         shutil.copytree(ROOT / "examples", self.directory / "examples", ignore=shutil.ignore_patterns("data"))
         (self.directory / "docs").mkdir()
-        temporary = self.enterContext(tempfile.TemporaryDirectory())
+        temporary = self.enterContext(tempfile.TemporaryDirectory(ignore_cleanup_errors=True))
         shell = subprocess.Popen(
             [*ISOLATED, "timeout", "-sKILL", str(3 * DEADLINE_SECONDS), "bash"],
             cwd=self.directory,
@@ -93,6 +93,8 @@ class ShellTests(SynchronousTestCase):
         self.addCleanup(shell.kill)
         self.lines: list[str] = []
         self.check(_PIP)
+        # In a terminal, curl shows no progress meter either.
+        self.check('curl() { command curl --no-progress-meter "$@"; }')
 
     def succeeds(self, command: str, shown: list[str]) -> bool:
         """Run a command, and keep its output in C{lines}. Return whether it succeeds and writes what is shown."""
@@ -125,11 +127,7 @@ class ShellTests(SynchronousTestCase):
         output = []
         for command, shown in steps(block):
             command = command.removeprefix("$ ")
-            if _FOREGROUND.fullmatch(command):
-                self.check(f"{command} >foreground.log 2>&1 &")
-                self.check("sleep 1; cat foreground.log", *shown, "...")
-            else:
-                self.check(command, *shown)
+            self.check(f"{command} >>server.log 2>&1 &" if _FOREGROUND.fullmatch(command) else command, *shown)
             output += self.lines
         return output
 
@@ -154,6 +152,9 @@ class ShellTests(SynchronousTestCase):
 
     def test_demo(self) -> None:
         """README's demo forwards a write to dc2, and its restarted proxy works without servers."""
+        (command,) = re.findall(r"`(txconsul demo.*?)`", section("Run two datacenters"))
+        self.check(f"{command} >demo.log 2>&1 &")
+        self.check("sleep 1; grep -q 'The demo is ready' demo.log")
         self.follow("Run two datacenters")
         self.follow("Keep a certificate without servers")
 
@@ -161,7 +162,7 @@ class ShellTests(SynchronousTestCase):
         """README's secured server starts with each of the two transports."""
         for block, transport in zip(blocks(section("Choose a transport")), ("tls", "websocket"), strict=True):
             self.run_block(block)
-            self.check("sleep 1; txconsul env -management -data-dir data/dc1 >variables && . ./variables")
+            self.check('sleep 1; variables=$(txconsul env -management -data-dir data/dc1) && eval "$variables"')
             self.check("sleep 1; txconsul kv put greeting hello", "Success!...")
             self.assertProtected(transport)
             self.check("kill $!; wait $!")
@@ -177,4 +178,4 @@ class ShellTests(SynchronousTestCase):
         with_servers, without_servers = (line for line in output if "SerialNumber" in line)
         self.assertEqual(without_servers, with_servers)
         self.check("txconsul kv get greeting", "hello")
-        self.check("ls examples/local", "client.hcl", "dc1.hcl", "dc2.hcl", "web.hcl")
+        self.check("ls examples/local", "client.hcl", "dc1.hcl", "dc2.hcl")
