@@ -111,7 +111,7 @@ class _FreePorts:
     """
     The ports that the system has chosen for an agent. They are needed before it listens, since it advertises them.
 
-    @ivar release: ends their reservation. That also happens when this object is collected.
+    @ivar release: ends the reservation of the ports. That also happens when this object is garbage collected.
     """
 
     def __init__(self) -> None:
@@ -136,6 +136,9 @@ class _FreePorts:
 
 
 def _verify_arguments(configuration: object, flags: object, plugins: Iterable[object], network: object) -> None:
+    """
+    Raise L{ConfigurationError} if an argument of L{make_agent} has a wrong type, or does not provide its interface.
+    """
     if not isinstance(configuration, Mapping):
         raise ConfigurationError("the configuration must be a dict; name files with flags=['-config-file', PATH]")
     if isinstance(flags, str):
@@ -150,7 +153,10 @@ def _verify_arguments(configuration: object, flags: object, plugins: Iterable[ob
 
 
 def _verify_plugin(plugin: object) -> None:
-    """An object that no setting can select is refused: the agent would run without it."""
+    """
+    Raise L{ConfigurationError} unless an object correctly provides one of the plugin interfaces. No setting could
+    select any other object, so the agent would silently run without it.
+    """
     kinds = [kind for kind in vars(plugin_kinds).values() if isinstance(kind, plugin_kinds.PluginKind)]
     own_kinds = [kind for kind in kinds if kind.interface.providedBy(plugin)]
     if not own_kinds:
@@ -166,6 +172,7 @@ def _verify_plugin(plugin: object) -> None:
 
 
 def _json_value(value: object) -> object:
+    """Convert a mapping or a path to a value that C{json.dumps} can encode."""
     if isinstance(value, Mapping):
         return dict(value)
     if isinstance(value, os.PathLike):
@@ -284,7 +291,11 @@ class AgentService(Service):
         return ReactorResult(agent.reloading.reload(), self._reactor)
 
     def when_listening(self) -> Deferred[None]:
-        """@return: a Deferred firing when all ports are open. It fails like that of L{when_ready}."""
+        """
+        Wait until all ports are open.
+
+        @return: a Deferred firing when all ports are open. It fails like that of L{when_ready}.
+        """
         return ReactorResult(self._run.listening.wait(), self._reactor)
 
     def when_ready(self) -> Deferred[None]:
@@ -299,6 +310,8 @@ class AgentService(Service):
 
     def when_stopped(self) -> Deferred[None]:
         """
+        Wait until the agent has stopped.
+
         @return: a Deferred firing when the agent has stopped and has released everything. If an error has ended the
             agent, it fails with that.
         """
@@ -341,12 +354,16 @@ class _Outcome:
         self._waiting: list[Deferred[None]] = []
 
     def wait(self) -> Deferred[None]:
+        """Return a new Deferred that fires with the outcome, at once if that is known already."""
         if self.has_fired:
             return succeed(None) if self._failure is None else fail(self._failure)
         self._waiting.append(Deferred())
         return self._waiting[-1]
 
     def fire(self, failure: Failure | None = None) -> None:
+        """
+        Set the outcome, a success unless C{failure} is given, and fire the waiting Deferreds. Later calls do nothing.
+        """
         if self.has_fired:
             return
         self.has_fired, self._failure = True, failure
@@ -387,6 +404,10 @@ class _Run:
         outer: IReactorTime,
         network: INetwork | None,
     ) -> None:
+        """
+        Build the agent and start it. It gets a L{NestedReactor} of its own, which is closed when the agent stops. An
+        error is reported through C{stopped}, and not raised.
+        """
         self._reactor = reactor = NestedReactor(outer)
         self._addresses = _client_addresses(configuration)
         self.listening.wait().addCallbacks(lambda _: resume_blocks(Registration, self._addresses), lambda _: None)
@@ -408,6 +429,7 @@ class _Run:
         self._service.startService()
 
     def _on_made(self, reactor: NestedReactor, agent: Agent) -> None:
+        """Keep the agent that was just built, and report in a later turn when it listens and when it is ready."""
         self.agent = agent
 
         def report(outcome: _Outcome) -> None:
@@ -418,6 +440,7 @@ class _Run:
         agent.ready.addCallback(lambda _: reactor.callLater(0, report, self.ready))
 
     def terminate(self) -> None:
+        """Stop as at SIGTERM, after deregistering the application's services. Later calls do nothing."""
         if self._is_terminating:
             return
         self._is_terminating = True
@@ -428,7 +451,10 @@ class _Run:
         self._after_deregistering(self._leave)
 
     def _after_deregistering(self, function: Callable[[], None]) -> None:
-        """End the application's registrations first. The agent would restore them as passing at its next start."""
+        """
+        Deregister the services that clients in this process have registered at the agent, and then call C{function}.
+        Otherwise the agent would restore them as passing at its next start.
+        """
         tasks = [] if self._serving_agent() is None else suspend_blocks(Registration, self._addresses)
         ended = DeferredList([AwaitableResult(task) for task in tasks], consumeErrors=True)
         if self._reactor is not None and not ended.called:
@@ -436,6 +462,7 @@ class _Run:
         ended.addBoth(lambda _: function())
 
     def _terminate(self) -> None:
+        """Leave the cluster if the configuration asks for that at SIGTERM, and then stop."""
         agent = self._serving_agent()
         left = None if agent is None else agent.leaving.leave_at(signal.SIGTERM)
         if left is None:
@@ -444,6 +471,7 @@ class _Run:
             left.addBoth(lambda _: self._stop())
 
     def _leave(self) -> None:
+        """Leave the cluster, which ends with a stop. An agent that has not finished its start only stops."""
         agent = self._serving_agent()
         if agent is None:
             self._stop()
@@ -455,12 +483,14 @@ class _Run:
         return self.agent if self.listening.has_fired and not self._is_stopping else None
 
     def _on_failure(self, reason: Failure) -> None:
+        """Record and log the first error, and stop the agent."""
         if self._failure is None:  # one cause often has several effects
             self._failure = reason
             log_failure(reason)
         self._stop()
 
     def _stop(self) -> None:
+        """Begin to stop the agent in the next turn of the reactor. Later calls do nothing."""
         if self._is_stopping:
             return
         self._is_stopping = True
@@ -471,6 +501,7 @@ class _Run:
             self._reactor.callLater(0, Deferred.fromCoroutine, self._release(self._reactor))
 
     async def _release(self, reactor: NestedReactor) -> None:
+        """Stop the agent's service, close its nested reactor, and report the stop."""
         service, self._service, self.agent = self._service, None, None
         try:
             if service is not None:
@@ -481,6 +512,7 @@ class _Run:
         self._report_stop()
 
     def _report_stop(self) -> None:
+        """Fire C{stopped}, and fail C{listening} and C{ready} if they have not fired yet."""
         reason = self._failure or Failure(Unavailable("the agent has stopped"))
         self.is_over = True
         self.listening.fire(reason)

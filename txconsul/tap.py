@@ -112,7 +112,15 @@ class Options(dict[str, object]):
         self.configuration = configuration
 
     def resolve_paths(self, directory: str) -> None:
-        """Make the paths of configuration files, TLS files and data absolute, after C{twistd} has left a directory."""
+        """
+        Make the paths of configuration files, TLS files and the data directory absolute, because C{twistd} has changed
+        the working directory for C{--rundir}.
+
+        If an earlier release has already written data below the new working directory, the data directory is left as it
+        is, with a warning.
+
+        @param directory: the original working directory, to which the paths are relative.
+        """
         flags, configuration = (
             replace(self._flags, directory=directory),
             resolve_tls_paths(self.configuration, directory),
@@ -159,7 +167,10 @@ def _has_agent_files(directory: Path) -> bool:
 
 
 def _load(flags: AgentFlags, reactor: Any, received: Mapping[str, object] = {}) -> AgentConfiguration:
-    """Load the configuration, with the defaults that depend on other settings."""
+    """
+    Load and validate the configuration, and add the two defaults of C{twist} that depend on other settings: a lone
+    server elects itself, and the web UI is served if HTTP listens only on loopback addresses.
+    """
     configuration = _with_bootstrap(load_and_validate(flags, reactor, received))
     if configuration.ui.is_served or not _is_only_local(configuration):
         return configuration
@@ -184,7 +195,10 @@ def _with_data_dir(flags: AgentFlags) -> AgentFlags:
 
 
 def _with_bootstrap(configuration: AgentConfiguration) -> AgentConfiguration:
-    """Set C{bootstrap} for a voter without agents to join, so that it elects itself. A secured one decides that."""
+    """
+    Return the configuration with C{bootstrap} set if it is that of a voting server without agents to join, so that the
+    server elects itself. A server of a secured cluster makes that decision itself.
+    """
     joins_others = configuration.bootstrap_expect or configuration.retry_join or configuration.retry_join_wan
     if joins_others or configuration.is_secured or configuration.read_replica or not configuration.server:
         return configuration
@@ -228,6 +242,7 @@ class _AgentProcess(MultiService):
         super().startService()
 
     def _add_agent(self) -> None:
+        """Set up the logs, build the agent as a child service, and install its signal handlers."""
         configuration, reactor = self._options.configuration, self._reactor
         file = log_file(configuration)
         logs = self._logs.add_destinations(file, syslog(configuration))
@@ -240,6 +255,7 @@ class _AgentProcess(MultiService):
         )
 
     def _fail(self, reason: Failure) -> None:
+        """End the process with an error status because the agent has failed, and close the logs at the shutdown."""
         self._reactor.addSystemEventTrigger("after", "shutdown", repeat_failed_entry, reason)
         # The process will end without its exit handlers.
         self._reactor.addSystemEventTrigger("after", "shutdown", self._logs.close)
@@ -248,7 +264,7 @@ class _AgentProcess(MultiService):
 
 def makeService(options: Options) -> IService:
     """
-    Make the service for these options.
+    Return the service that C{twist} or C{twistd} runs. The agent itself is built only when this service starts.
 
     @raise SystemExit: the log file of C{twistd} cannot be used.
     """

@@ -61,7 +61,12 @@ _ENTERPRISE = {
 
 
 def _why_no_route(path: bytes) -> str:
-    """Clients find out from the status 404 that a feature is missing, so that is the same for all."""
+    """
+    Return the text of the 404 response for a path that has no route.
+
+    For a path of Consul Enterprise, the text also names the feature. The status is still 404, because clients find out
+    from it that a feature is missing.
+    """
     text = _NOT_API[b"/v1/" in path]
     for start, feature in _ENTERPRISE.items():
         if path.startswith(start):
@@ -77,9 +82,12 @@ class NotAPath(Misdirected):
 
 
 class RequestResolver:
-    """The routes of an API."""
+    """Finds the route for an HTTP method and target (the path with its query), and caches the results."""
 
     def __init__(self, api: API, routes: Iterable[Route], metrics: Metrics) -> None:
+        """
+        Index the routes by path. A path that ends with a slash is a prefix, which a name such as a key may follow.
+        """
         self._api = api
         self._settings = settings = api.settings
         self._metrics = metrics
@@ -100,9 +108,13 @@ class RequestResolver:
 
     def resolve(self, verb: bytes, raw: bytes, context: Context) -> RouteCall | HTTPResponse:
         """
-        Make a new call for a method and a target. For C{OPTIONS}, the result is the response itself.
+        Return a new L{RouteCall} for an HTTP method and a target. For C{OPTIONS}, return the response itself.
 
-        @param context: for the call, unless the query has a token.
+        The cache's key leaves out the name at the end of the path. So a cached call may be for another name, which is
+        then replaced in its target and its request record.
+
+        @param context: the context of the new call, unless the query has a token.
+        @param raw: the target as the client has sent it: the path with its query.
         @raise TxconsulError: the target is malformed or blocked, or there is no such route or method.
         """
         is_short = len(raw) <= CACHED_TARGET_BYTES_MAX
@@ -151,7 +163,9 @@ class RequestResolver:
         )
 
     def path_of(self, target: bytes) -> str:
-        """The path of the route for a request's target, such as C{/v1/kv/}; C{other} if there is none."""
+        """
+        Return the path of the route that serves a request's target, such as C{/v1/kv/}, or C{other} if no route does.
+        """
         path = target.partition(b"?")[0]
         route, _ = self._route(path, path)
         return "other" if route is None else route.path.decode()
@@ -163,7 +177,13 @@ class RequestResolver:
         return route and self._timer(verb.decode() if verb in _COMMON_METHODS else OTHER, route.path)
 
     def _resolve(self, verb: bytes, route: Route, target: RequestTarget, suffix: bytes) -> RouteCall | HTTPResponse:
-        """See L{resolve}. @param suffix: the path after the route's own."""
+        """
+        Build a L{RouteCall} without the cache: choose the route's action by the HTTP method and the query, and let the
+        action prepare its request record. For C{OPTIONS}, return the response itself.
+
+        @param suffix: the part of the path after the route's own path, such as a key.
+        @raise MethodNotAllowed: the route has no action for the HTTP method.
+        """
         method = verb.decode("latin-1")
         self._refuse_blocked(verb, target)
         if method == "OPTIONS" and "*" not in route.methods:
@@ -197,7 +217,12 @@ class RequestResolver:
         )
 
     def _find(self, verb: bytes, raw: bytes) -> tuple[Route, RequestTarget, bytes]:
-        """Parse a target, and find its route and the rest of its path."""
+        """
+        Parse a target, and return its route, the parsed target, and the part of the path after the route's own path.
+
+        @raise Redirected: the path is not in its canonical form, or lacks the final slash of a route's prefix.
+        @raise NotAPath: no route serves the path.
+        """
         raw_path, _, query = raw.partition(b"?")
         if raw_path in self._exact:
             return self._exact[raw_path], RequestTarget(raw_path, parse_query(query)), b""
@@ -221,6 +246,7 @@ class RequestResolver:
             raise Forbidden("Endpoint is blocked by agent configuration")
 
     def _timer(self, method: str, path: bytes) -> Sample:
+        """Return the metric C{api.http} for an HTTP method and a route's path. It is created on first use."""
         timer = self._timers.get((method, path))
         if timer is None:
             label = path[1:].decode().replace("/", "_")
@@ -228,7 +254,12 @@ class RequestResolver:
         return timer
 
     def _route(self, path: bytes, raw_path: bytes) -> tuple[Route | None, bytes]:
-        """The route for a path, and the rest of the path after it."""
+        """
+        Return the route for a path, and the part of the path after the route's own; C{(None, b"")} if there is no
+        route. An exact match comes first, then the longest prefix.
+
+        @param raw_path: the same path before its percent escapes were decoded.
+        """
         route = self._exact.get(path)
         if route is not None and _has_literal_slashes(route, raw_path):
             return route, b""
@@ -242,7 +273,8 @@ class RequestResolver:
 
     def _ends_in_dotted_id(self, verb: bytes, raw_path: bytes) -> bool:
         """
-        Whether a request changes or removes a service or check of the agent whose ID has dot segments, such as C{..}.
+        Return whether a request changes or removes one of the agent's services or checks by an ID that has dot
+        segments, such as C{..}. Such a path must not be normalized.
 
         Many HTTP clients send C{%2E} as a dot, so such an ID cannot always be escaped. A redirect would lead to another
         ID.
@@ -255,8 +287,10 @@ class RequestResolver:
 
 def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | None]:
     """
-    Make a function that splits a target into a route's prefix, a plain name and the query. It does not match a
-    name that starts like another route below the prefix.
+    Return a function that splits a target into a route's prefix, a plain name and the query, such as C{/v1/kv/},
+    C{colour} and C{?raw}.
+
+    The function returns None if the name starts like the rest of a longer route's path, since that route may apply.
     """
     prefixes, ordered = [], sorted(paths)
     for prefix in paths:
@@ -269,15 +303,16 @@ def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | Non
 
 def _changes_existing_object(verb: bytes, raw_path: bytes) -> bool:
     """
-    Whether a request changes or removes an object by its name. Objects can get unprintable names from request bodies,
-    and must still be removable.
+    Return whether a request changes or removes an object by its name. Such a path may have unprintable characters: an
+    object can get an unprintable name from a request's body, and must still be removable.
     """
     return verb == b"DELETE" or (verb == b"PUT" and raw_path.startswith(b"/v1/agent/"))
 
 
 def _has_literal_slashes(route: Route, raw_path: bytes) -> bool:
     """
-    Whether the slashes of the route's path are unescaped in the request. An escaped slash does not separate segments.
+    Return whether the request has the slashes of the route's path as real slashes, and not as C{%2F}. An escaped slash
+    does not separate segments, so the route would not match.
     """
     if raw_path.startswith(route.path) or raw_path[:1] != b"/":
         return True

@@ -49,7 +49,9 @@ _packer_new_spec = msgpack.Packer(use_bin_type=True, autoreset=True, unicode_err
 
 
 def pack(value: object) -> bytes:
-    """Encode any value with the old specification; maps must be sorted already."""
+    """
+    Encode plain values in the old msgpack specification, which Consul uses. The keys of maps must be sorted already.
+    """
     packed: bytes
     try:
         packed = _strict_packer.pack(value)  # in half the time: an error handler makes the packer copy each string
@@ -81,7 +83,8 @@ def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[object, ob
     """
     Decode one complete message; text and bytes are both returned as bytes.
 
-    @param make_map: for maps with keys that are invalid in Python; detected automatically if missing.
+    @param make_map: builds a dict from the pairs of a map. Without it, a message with keys that Python cannot hash is
+        decoded a second time, with each such key replaced by its C{Name}.
     @raise BadMessage: it is truncated, malformed, or followed by other data.
     """
     try:
@@ -94,7 +97,7 @@ def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[object, ob
 
 def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[object, object]] | None = None) -> tuple[object, bytes]:
     """
-    Decode the first message.
+    Decode the first msgpack message in C{data}, in the same way as L{unpack}.
 
     @return: the message and the remaining bytes.
 
@@ -128,7 +131,7 @@ class _Source:
 
 def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
     """
-    Decode the messages of an unframed stream; text and bytes are both returned as bytes.
+    Yield the msgpack messages that follow each other in a stream of bytes. Text and bytes are both returned as bytes.
 
     @param read: returns up to this many bytes, and none at the end.
     @raise BadMessage: the stream is malformed or truncated.
@@ -184,7 +187,11 @@ def decode(record: type[R], data: bytes | memoryview) -> R:
 
 @cache
 def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
-    """The function that converts a record of this class to plain values, with sorted keys."""
+    """
+    Compile and return a function that converts a record of this class to a dict of plain values for msgpack.
+
+    The dict's keys are sorted. A field that is marked C{OMIT_WIRE} is left out if it is empty.
+    """
     names: dict[str, object] = {"_any": _encode_untyped}
     wire_fields = sorted([f for f in fields_of(record) if not f.hide_wire], key=lambda field: field.wire.encode())
     always = ", ".join(
@@ -204,7 +211,7 @@ def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
 
 def compile_map_encoder(parts: Mapping[str, tuple[Shape, str]], arguments: str) -> Callable[..., dict[str, object]]:
     """
-    The function that creates a map of plain values, with sorted keys, from several records.
+    Compile and return a function that builds one dict of plain values, with sorted keys, from several records.
 
     @param parts: for each key the shape of its value and a Python expression for it.
     @param arguments: the variables in those expressions, as in C{"r, o"}.
@@ -217,8 +224,8 @@ def compile_map_encoder(parts: Mapping[str, tuple[Shape, str]], arguments: str) 
 @cache
 def from_wire(record: type[R]) -> Callable[[object], R]:
     """
-    The function that converts plain values (with keys and strings as bytes) to a record of this class. It raises
-    L{BadMessage}.
+    Compile and return a function that converts a decoded msgpack map, whose keys and strings are bytes, to a record of
+    this class. That function raises L{BadMessage} for a value of a wrong type.
     """
     names = {"_Record": record, **_names_for_decoding()}
     parts = [_field_decoder_source(field, names) for field in fields_of(record)]
@@ -233,14 +240,17 @@ def from_wire(record: type[R]) -> Callable[[object], R]:
 
 @cache
 def encoder(shape: Shape) -> Callable[[object], object]:
-    """The function that converts a value of a declared type to plain values for msgpack."""
+    """Compile and return a function that converts a value of a declared type to plain values for msgpack."""
     names: dict[str, object] = {"_any": _encode_untyped}
     return _compile(f"def f(v): return {_encoder_source(shape, 'v', names)}", names)
 
 
 @cache
 def decoder(shape: Shape) -> Callable[[object], Any]:
-    """The function that converts plain msgpack values to a declared type. Nil becomes None or an empty value."""
+    """
+    Compile and return a function that converts plain msgpack values to a declared type. Nil becomes None or an empty
+    value.
+    """
     names = _names_for_decoding()
     zero, decoding = _bind_constant(names, _zero_value(shape)), _decoder_source(shape, "v", names)
     return _compile(f"def f(v): return {zero} if v is None else {decoding}", names)
@@ -253,6 +263,7 @@ def _names_for_decoding() -> dict[str, object]:
 
 
 def _compile(source: str, names: dict[str, object]) -> Callable[..., Any]:
+    """Execute generated source with C{names} as its globals, and return the function C{f} that it defines."""
     exec(source, names)  # the source is generated only from declarations
     function = names["f"]
     assert callable(function)
@@ -260,6 +271,9 @@ def _compile(source: str, names: dict[str, object]) -> Callable[..., Any]:
 
 
 def _bind_constant(names: dict[str, object], value: object) -> str:
+    """
+    Add a value to C{names}, the globals of generated code, and return the new name by which that code refers to it.
+    """
     name = f"_v{len(names)}"
     names[name] = value
     return name
@@ -269,13 +283,19 @@ def _bind_converter(
     names: dict[str, object], compile: Callable[[type[Record]], Callable[[T], U]], record: type[Record]
 ) -> str:
     """
-    Bind the function for a nested record. Its first call compiles it, and puts the result in its own place.
+    Add the converter for a nested record class to C{names}, the globals of generated code, and return its name there.
 
-    A record that contains its own class is decoded by an indirect call. Python's stack is the limit of its nesting, and
-    a leader must not accept deeper commands than servers of earlier releases can decode.
+    The converter starts as a stub, whose first call compiles the real function and replaces the stub with it.
+
+    A record that can contain its own class is decoded through L{LazyConverter}, which uses more of the stack for each
+    level. That is on purpose: Python's stack limits the nesting, and a leader must not accept deeper commands than
+    servers of earlier releases can decode.
+
+    @param compile: L{to_wire} or L{from_wire}.
     """
 
     def compile_and_convert(value: T) -> U:
+        """Compile the real converter, replace this stub with it, and convert the first value."""
         is_indirect = compile == from_wire and _contains(record, record, set())
         convert = LazyConverter(compile, record) if is_indirect else compile(record)
         names[name] = convert
@@ -286,7 +306,7 @@ def _bind_converter(
 
 
 def _contains(record: type[Record], wanted: type[Record], visited: set[type[Record]]) -> bool:
-    """Whether a record can contain one of a class, at any depth."""
+    """Return whether a record of the class C{record} can contain a record of the class C{wanted}, at any depth."""
     visited.add(record)
     for field in fields_of(record):
         shape = field.shape
@@ -300,7 +320,10 @@ def _contains(record: type[Record], wanted: type[Record], visited: set[type[Reco
 
 
 def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> str:
-    """The expression that encodes the value of C{expression}."""
+    """
+    Return Python source that converts the value of C{expression}, whose declared type is C{shape}, to plain values.
+    Functions that the source needs are added to C{names}.
+    """
     if shape.kind is Kind.SCALAR or shape.kind is Kind.BYTES:
         return expression
     if shape.kind is Kind.ANY:
@@ -318,6 +341,9 @@ def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
 
 
 def _field_decoder_source(field: Field, names: dict[str, object]) -> str:
+    """
+    Return Python source for the keyword argument that decodes one field, or gives its default if it is missing or nil.
+    """
     default = _bind_constant(names, field.default)
     lookup = f"get({field.wire.encode()!r})"
     decoding = _decoder_source(field.shape, "v", names)
@@ -335,7 +361,10 @@ _READ = {
 
 
 def _decoder_source(shape: Shape, expression: str, names: dict[str, object]) -> str:
-    """The expression that decodes the value of C{expression}, a variable that is not nil."""
+    """
+    Return Python source that converts the variable C{expression}, which is not nil, to the declared type C{shape}.
+    Functions and constants that the source needs are added to C{names}.
+    """
     if shape.kind in (Kind.SCALAR, Kind.BYTES):
         # Almost every value has the expected type; a function call for each would take half of the time.
         wire, read, refuse = _READ[shape.of if shape.kind is Kind.SCALAR else bytes]
@@ -352,7 +381,7 @@ def _decoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
 
 
 def _zero_value(shape: Shape) -> object:
-    """The value for nil inside a list or map."""
+    """Return the value that nil decodes to: None if the type is optional, and otherwise the type's empty value."""
     if shape.optional:
         return None
     if shape.kind is Kind.LIST:
@@ -418,8 +447,10 @@ def _read_map(value: object) -> dict[object, object]:
 
 def _decode_untyped(value: object, room: int = DEPTH_MAX) -> object:
     """
-    A value without a declared type. Bytes become text if they are valid UTF-8, because the wire does not distinguish
-    the two.
+    Convert a decoded msgpack value that has no declared type. Bytes become text if they are valid UTF-8, because the
+    old msgpack does not distinguish the two.
+
+    @param room: how many more levels of nesting are allowed.
     """
     if type(value) is bytes:
         try:
@@ -438,6 +469,7 @@ def _decode_untyped(value: object, room: int = DEPTH_MAX) -> object:
 
 
 def _encode_untyped(value: object) -> object:
+    """Convert a value that has no declared type to plain values: records become dicts, and all keys are sorted."""
     if isinstance(value, Record):
         return to_wire(type(value))(value)
     if isinstance(value, list | tuple):

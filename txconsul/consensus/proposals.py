@@ -1,12 +1,13 @@
 """
-The commands that a leader has accepted, but not appended to its log yet.
+Queues the commands that a leader has accepted, and appends them to the Raft log in batches (group commit).
 
-They are appended together: at the end of the turn or, while the disk is syncing, after that sync. So each sync has one
-append, one message to each follower, and one commit.
+A batch is appended at the end of the reactor's turn or, while the disk is syncing, after that sync. So each sync has
+one append, one message to each follower, and one commit.
 
-After a sync, the sockets are polled once more. Clients that get their responses often write again at once. Without
-this, they would form two groups that wait for each other's syncs. Clients behind another agent need longer than one
-poll. So after a sync of several commands, the next append waits briefly for as many new ones.
+After a sync, the next append waits until the sockets have been polled once more, because clients that get their
+responses often write again at once. Otherwise the clients would form two groups that wait for each other's syncs.
+Clients behind another agent need longer than one poll. So after a sync of several commands, the next append waits
+briefly for the same number of new commands.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ from txconsul.records.raft.log import EntryType
 from txconsul.scheduling.alarm import Alarm
 from txconsul.scheduling.core_driver import Waiter
 
-#: So many bytes of commands do not wait for a sync, because appending many more would make a long turn.
+#: A batch of this size is appended without waiting for the running sync, since a larger one would make a long turn.
 BATCH_BYTES = 128 * 1024
 #: The longest time after a sync for which commands wait for others.
 GROUP_SECONDS = 0.001
-#: They do so only after a sync of at least so many commands.
+#: Commands wait for others only after a sync of at least this many commands.
 GROUP_MIN = 4
-#: So many commands do not wait for more.
+#: A batch with this many commands does not wait for more.
 GROUP_MAX = 16
 #: After a shorter sync, as of a log in memory, waiting costs more than it saves.
 _CHEAP_SYNC_SECONDS = 0.0001
@@ -48,7 +49,13 @@ class Proposals:
         wall: Callable[[], bytes],
         schedule_drain: Callable[[], object],
     ) -> None:
-        """@param schedule_drain: has L{append_if_due} called at the end of the turn."""
+        """
+        Start with an empty queue.
+
+        @param wall: returns the time of day, encoded for the log entries.
+        @param schedule_drain: asks the driver to carry out the core's outputs at the end of the turn. The driver first
+            calls L{append_if_due}.
+        """
         self._core = core
         self._applier = applier
         self._measures = measures
@@ -64,7 +71,10 @@ class Proposals:
         self._wait_alarm = Alarm(clock, self._end_wait)
 
     def add(self, data: bytes, record: object, waiter: Waiter) -> None:
-        """Queue a command; see L{Consensus.submit<txconsul.consensus.Consensus.submit>}."""
+        """
+        Queue a command, and schedule an append if the batch need not wait any longer. The arguments are those of
+        L{Consensus.submit<txconsul.consensus.Consensus.submit>}.
+        """
         is_first = not self._queued
         self._queued.append((data, record, waiter))
         self._bytes += len(data)
@@ -80,7 +90,12 @@ class Proposals:
         return [record for _, record, _ in self._queued]
 
     def synced(self) -> None:
-        """A sync has ended, with or without success."""
+        """
+        Decide how long the next batch waits, now that a sync has ended with or without success.
+
+        After a sync of several commands, it waits up to L{GROUP_SECONDS} for their clients to write again. Otherwise,
+        queued commands wait only for one more poll of the sockets.
+        """
         synced, self._syncing = self._syncing, 0
         queued, syncs = len(self._queued), self._measures.syncs
         if synced >= GROUP_MIN and queued < GROUP_MAX and syncs and syncs[-1][1] > _CHEAP_SYNC_SECONDS:
@@ -91,23 +106,33 @@ class Proposals:
             self._wait_alarm.start(0)
 
     def _end_wait(self) -> None:
+        """Stop waiting for more commands, and schedule the append of the queued ones."""
         self._is_waiting, self._group_size = False, 0
         self._wait_alarm.cancel()
         if self._queued:
             self._schedule_drain()  # a delayed call that another one makes runs in the next turn
 
     def append_if_due(self) -> None:
-        """Append the commands, unless they wait for a sync. Each drain starts with this."""
+        """
+        Append the queued commands, unless they must wait. The driver calls this before it takes the core's outputs.
+        """
         if self._queued and self._is_due():
             self.append()
 
     def _is_due(self) -> bool:
+        """
+        Return whether to append now: the log is synced and no more commands are awaited, the batch is large, or the
+        disk has refused entries.
+        """
         log = self._core.log
         is_synced = log.durable == log.last and not self._is_waiting
         return is_synced or self._bytes >= BATCH_BYTES or log.refused_from > 0
 
     def append(self) -> None:
-        """Append the commands now. The core must be drained afterwards."""
+        """
+        Pass all queued commands to the Raft core, or fail them if it refuses. The caller must then have the driver
+        carry out the core's outputs.
+        """
         if not self._queued:
             return
         commands, records, waiters = zip(*self._queued, strict=True)

@@ -67,7 +67,7 @@ class RaftRunner(ConsensusStatus):
     """
     Starts and stops the core, passes messages to it, and carries out its outputs.
 
-    @ivar id: its id.
+    @ivar id: this server's Raft ID.
     """
 
     log = Logger()
@@ -92,8 +92,10 @@ class RaftRunner(ConsensusStatus):
         vote_worker: Worker | None = None,
     ) -> None:
         """
-        @param clock: monotonic.
-        @param wall: the time of day in Go's 15 bytes, for C{Entry.appended_at}.
+        Connect the stores, the state machine and the transport. Nothing runs until L{start}.
+
+        @param clock: a monotonic clock.
+        @param wall: returns the time of day in Go's binary format of 15 bytes, for C{Entry.appended_at}.
         @param slices: splits long work, by default into slices of 10 ms.
         @param metrics: where to register the metrics.
         @param releases: returns the txconsul releases of the servers, by id; None if all run this one.
@@ -159,6 +161,7 @@ class RaftRunner(ConsensusStatus):
         """
 
         async def work() -> None:
+            """Load the stored state, and then start the core with it."""
             startup = Startup(
                 self._log_store,
                 self._stable_store,
@@ -180,15 +183,17 @@ class RaftRunner(ConsensusStatus):
 
     def bootstrap(self, configuration: Configuration) -> None:
         """
-        Create a group with a running server that L{is_blank}. All servers of the group do this; the order in their
-        configurations may differ. It raises L{RequestRefused<txconsul.errors.RequestRefused>} if the configuration is
-        invalid.
+        Create a new Raft group on a running server that has no state yet (L{is_blank}).
+
+        All servers of the group do this, and may list the servers in different orders. An invalid configuration raises
+        L{RequestRefused<txconsul.errors.RequestRefused>}.
         """
         self.core.bootstrap(configuration, self._seconds())
         self.has_bootstrapped = True
         self._schedule_drain()
 
     def _start(self, stored: Stored) -> None:
+        """Create the Raft core from the stored state, and the driver that passes each type of output to its handler."""
         if self._stopped:
             return
         meta = stored.meta
@@ -275,6 +280,9 @@ class RaftRunner(ConsensusStatus):
         return succeed(None)
 
     def _halt(self) -> None:
+        """
+        Stop all parts, and fail the waiting proposals and reads. If this server was the leader, tell the observers.
+        """
         if self._stopped:
             return
         self._stopped = True
@@ -296,7 +304,11 @@ class RaftRunner(ConsensusStatus):
             self._observers.notify(lambda observer: observer.role_changed(Role.STOPPED, self.core.term))
 
     def _fail(self, doing: str, failure: Failure) -> None:
-        """Stop for good after an error, because further results could be wrong."""
+        """
+        Log a fatal error, stop Raft for good, and tell the observers. Further results could be wrong.
+
+        @param doing: the activity that has failed, for the log message.
+        """
         if self._stopped:
             return
         cause = Failure(failure.value.__cause__) if isinstance(failure.value, EntryFailed) else failure
@@ -311,7 +323,9 @@ class RaftRunner(ConsensusStatus):
     # ---- incoming messages ----
 
     def receive(self, sender: str, message: raft.Message) -> None:
-        """Handle a message from the server C{sender}."""
+        """
+        Pass a message from the server C{sender} to the core. The core's outputs are carried out at the end of the turn.
+        """
         if self._driver is None or self._stopped:
             return
         core, now = self.core, self._seconds()
@@ -329,9 +343,10 @@ class RaftRunner(ConsensusStatus):
 
     def receive_snapshot(self, sender: str, message: raft.InstallSnapshot) -> ISnapshotReceiver:
         """
-        A snapshot from the server C{sender} starts to arrive.
+        Pass the start of a snapshot from the server C{sender} to the core, which decides whether to install it.
 
-        @return: the receiver for its bytes, even if the snapshot is not needed.
+        @return: the object to which the transport writes the snapshot's bytes. It discards a snapshot that is not
+            needed.
         """
         if self._driver is None or self._stopped:
             return DiscardedSnapshot()
@@ -346,7 +361,7 @@ class RaftRunner(ConsensusStatus):
         self.core.refused_leader, self.core.refused_at = (sender, address), self._seconds()
 
     def unreachable(self, server: str) -> None:
-        """The transport lost its connection to a server, or could not connect."""
+        """Tell the core that the transport has lost its connection to a server, or could not connect."""
         if self._driver is not None and not self._stopped:
             self.core.unreachable(server, self._seconds())
             self._driver.schedule_drain()
@@ -370,6 +385,11 @@ class RaftRunner(ConsensusStatus):
         self._drain()
 
     def _on_drained(self) -> None:
+        """
+        Check the core's state after all its outputs were carried out. If full disks prevent commits, fail the
+        uncommitted proposals. When the server has first caught up with the leader, tell the observers once those
+        entries are applied.
+        """
         self._durability.drained()
         if self.core.no_space:
             self._applier.give_up(self._applier.committed, NoSpaceAtOthers)
@@ -391,6 +411,7 @@ class RaftRunner(ConsensusStatus):
         self._observers.notify(lambda observer: observer.caught_up())
 
     def _on_persist_state(self, output: raft.PersistState) -> object:
+        """Store the term and the vote. Return C{HOLD} if the core's later outputs must wait for the disk."""
         outcome = self._durability.persist_state(output)
         if outcome is HOLD and self.is_leader:
             # A leader stores only a newer term. It must stop serving now, however long the disk takes.
@@ -407,6 +428,12 @@ class RaftRunner(ConsensusStatus):
         self._applier.commit(output.index)
 
     def _on_role_changed(self, output: raft.RoleChanged) -> None:
+        """
+        Update C{is_leader} after the core has changed its role, and tell the observers if leadership was won or lost.
+
+        A server that cannot apply the log does not count as the leader even if it is elected, and transfers the
+        leadership. A server that loses its leadership fails its uncommitted proposals.
+        """
         led, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applier.obstacle
         self._measures.record_role(output.role)
         if output.role is Role.LEADER and not self.is_leader:
@@ -426,7 +453,10 @@ class RaftRunner(ConsensusStatus):
         return LeadershipLost(f"{LeadershipLost.text}: {self.obstacle}" if self.obstacle else None)
 
     def _on_obstacle(self) -> None:
-        """The next entry cannot be applied. For clients and observers, this server no longer leads."""
+        """
+        Handle a log entry that this release cannot apply: log it, fail the waiting proposals, and give up the
+        leadership. During the start, such an entry is fatal.
+        """
         obstacle = self.obstacle
         if self._driver is None:  # the start needs the state of the whole log
             self._fail("applying the log", Failure(UnknownCommand(obstacle)))
@@ -445,6 +475,7 @@ class RaftRunner(ConsensusStatus):
             self._observers.notify(lambda observer: observer.leader_changed(output.leader, output.address))
 
     def _on_configuration(self, output: raft.ConfigurationChanged) -> None:
+        """Log the new list of Raft servers and tell the observers, once the change is committed."""
         if output.committed:
             servers = ", ".join(
                 f"{server.id} at {server.address}" + (" (non-voter)" if server.suffrage != Suffrage.VOTER else "")

@@ -47,7 +47,7 @@ FIRST_VALUE_SECONDS = 300.0
 
 def bounded_seconds(requested: int, default: float, longest: float) -> float:
     """
-    How long a blocking query is to wait, in seconds.
+    Return the seconds that a blocking query may wait: the requested time or the default, but at most C{longest}.
 
     @param requested: the request's C{wait} in ns; zero or less asks for the default.
     """
@@ -62,9 +62,9 @@ def wait_seconds(requested: int, default: float, longest: float, rng: Random) ->
 
 class Unfinished(NamedTuple):
     """
-    The result of a blocking query that a follower or a former leader cannot continue.
+    The result of a blocking query that a follower or a former leader cannot continue. The door routes it again.
 
-    @ivar request: with the rest of its wait.
+    @ivar request: the query's request, with the wait time that is left.
     """
 
     request: ReadRequest
@@ -110,8 +110,11 @@ class BlockingQuery:
         read_indexes: ReadIndexWaiter | None = None,
     ) -> None:
         """
-        @param present: the present result, which is not new, or is still being read.
-        @param read_indexes: if a follower serves a query that must not be stale.
+        Start the query's timeout, and watch for changes of its result and of its token's permissions.
+
+        @param present: the current result, whose index is not new; or a Deferred of a result that is still being read.
+        @param read_indexes: set if a follower serves a query that must not be stale. It waits for the leader's read
+            index.
         """
         options = request.options
         self._server = server
@@ -144,7 +147,11 @@ class BlockingQuery:
             self._await_read(present, False)
 
     def _limit_wait(self, index: int) -> None:
-        """Shorten the wait if a recent restore has undone the request's index. @param index: that of the result."""
+        """
+        Shorten the wait if a snapshot was restored recently, and the request's index belongs to the state before that.
+
+        @param index: the index of the current result.
+        """
         server, timer = self._server, self._timer
         if index < self._min_index and timer is not None and timer.active():
             now = server.clock.seconds()
@@ -158,6 +165,12 @@ class BlockingQuery:
         self._watch = store.watches.wait(self._method.watch_keys(store, self._request), self._on_change)
 
     def _on_change(self) -> None:
+        """
+        Read again, because a write has touched one of the query's watch keys.
+
+        A consistent query first verifies that this server still leads. If the server stops, or its whole state was
+        replaced, the query responds without waiting any longer.
+        """
         self._watch = None
         if self._server.closing or self._server.store.tables is not self._tables:
             self._finish()
@@ -172,13 +185,19 @@ class BlockingQuery:
         self._read_when_current(False)
 
     def _on_leadership_lost(self, reason: Failure) -> None:
+        """End a consistent query at a former leader. A query from another agent fails; any other is routed again."""
         if isinstance(self._context, FromAgent):  # that agent repeats the query, and may know the new leader sooner
             self._fail(reason)
         else:
             self._give_up()
 
     def _read_when_current(self, force: bool) -> None:
-        """Read at once; at a follower, when it has applied a new read index."""
+        """
+        Repeat the read. A follower whose read must not be stale first waits until it has applied the leader's current
+        commit index (the read index).
+
+        @param force: respond even if the result is not new.
+        """
         if self._read_indexes is None or self._server.closing:
             self._read(force)
         elif (waiting := self._read_indexes.wait(self._request.options.require_consistent)) is None:
@@ -187,6 +206,10 @@ class BlockingQuery:
             waiting.addCallback(self._on_read_index, force)
 
     def _on_read_index(self, is_current: bool, force: bool) -> None:
+        """
+        Continue after a follower's wait for the read index: read if it has caught up, or else leave the query to the
+        leader. After the restore of a snapshot, try again shortly instead.
+        """
         is_replaced = self._server.store.tables is not self._tables
         if is_current:
             self._read(force)
@@ -198,7 +221,11 @@ class BlockingQuery:
             self._give_up(force)
 
     def _give_up(self, force: bool = False) -> None:
-        """Leave the rest of the wait to the leader. @param force: there is no rest."""
+        """
+        End the query here with L{Unfinished}, so that the door routes it to the leader for the rest of its wait.
+
+        @param force: no wait is left, so the leader must respond at once.
+        """
         timer, options = self._timer, self._request.options
         if timer is None:
             return
@@ -211,7 +238,7 @@ class BlockingQuery:
 
     def _read(self, force: bool) -> None:
         """
-        Repeat the read of a blocking query, with the token's current permissions.
+        Repeat the read with the token's current permissions. Respond if the result is new, and otherwise watch again.
 
         @param force: return the response even if it is no newer.
         """
@@ -241,6 +268,9 @@ class BlockingQuery:
         reading.addCallback(self._on_result, force).addErrback(self._fail)
 
     def _on_result(self, result: ReadResult, force: bool) -> None:
+        """
+        Handle the result of a read that ran in steps: respond if it is new, or read again if a write came meanwhile.
+        """
         self._reading = None
         if self.done.called:
             return
@@ -252,6 +282,12 @@ class BlockingQuery:
             self._read_when_current(False)
 
     def _is_new(self, result: ReadResult) -> bool:
+        """
+        Return whether a result ends the wait: its index is above the one that the client has, or the server stops.
+
+        If the requested object was absent and still is, a higher index is no change. The query then waits for an index
+        above that one.
+        """
         index, value, _, _ = result
         absent = self._method.absent
         if absent is not None and absent(value):
@@ -273,12 +309,14 @@ class BlockingQuery:
         self._read_when_current(True)
 
     def _respond(self, result: ReadResult) -> None:
+        """Stop waiting, and fire C{done} with the response for a result."""
         self._cancel_watch()
         self._stop_waiting()
         if not self.done.called:
             self.done.callback(self._server.read_response(*result))
 
     def _fail(self, reason: Failure | Exception) -> None:
+        """Stop waiting, and fail C{done} with an error."""
         self._cancel_watch()
         self._stop_waiting()
         if not self.done.called:
@@ -301,6 +339,7 @@ class BlockingQuery:
             self._watch = None
 
     def _on_cancel(self, _: object) -> None:
+        """Release the query's watch and timeout, and cancel a read that is still running."""
         self._cancel_watch()
         self._stop_waiting()
         if self._reading is not None:
@@ -324,8 +363,11 @@ class AgentQuery(Generic[R]):
         is_new: Callable[[R], bool],
     ) -> None:
         """
-        @param watch: calls back at each change, until its result is called.
-        @param read: returns the present response.
+        Start the timeout, and watch for changes.
+
+        @param watch: registers a callback for each change, and returns a function that unregisters it.
+        @param read: returns the current response.
+        @param is_new: returns whether a response ends the wait.
         """
         self._server = server
         self._read = read
@@ -335,6 +377,7 @@ class AgentQuery(Generic[R]):
         self._timer: IDelayedCall | None = server.clock.callLater(seconds, self._check_for_change, True)
 
     def _check_for_change(self, force: bool = False) -> None:
+        """Read the current response, and fire C{done} with it if it is new, the agent stops, or C{force} is set."""
         if self.done.called:
             return
         try:
@@ -348,6 +391,7 @@ class AgentQuery(Generic[R]):
                 self.done.callback(response)
 
     def _stop_waiting(self) -> None:
+        """Cancel the watch and the timeout, and drop both references, so that no reference cycle remains."""
         stop, self._stop = self._stop, lambda: None  # it refers to this query, as the timer does
         stop()
         timer, self._timer = self._timer, None

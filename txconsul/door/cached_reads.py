@@ -1,5 +1,6 @@
 """
-Views: values of reads, cached until something that they were made from changes.
+Caches the results of reads in a server. A cached result is called a view, and is kept until a write changes the data
+that it was made from.
 
 All clients and blocking queries with the same request share one value and its renderings, if their tokens may read all
 of it. A view is dropped in the turn of the write that changes it, before any blocking query is woken. So a view never
@@ -49,8 +50,10 @@ _ANY = Shape(Kind.ANY, object, False)
 
 class _RecordingAuthorizer(Authorizer, kw_only=True):
     """
-    Permits what a token may do, and records it. If nothing was denied, each token with these permissions gets the same
-    result. So a cached read must use nothing of a token but these methods, C{default} and C{reads_catalog}.
+    An authorizer that asks a token's authorizer, and records each permission that a read has checked.
+
+    If nothing was denied, every token with the recorded permissions would get the same result, and may share the view.
+    So a cached read must use nothing of a token but these methods, C{default} and C{reads_catalog}.
 
     @ivar is_limited: whether something was denied.
     """
@@ -63,6 +66,7 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
     _whole_types: set[str] = msgspec.field(default_factory=set)
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
+        """Return whether the token has a permission. Record the permission if so, and the denial if not."""
         names = self._names[verb, resource]
         if isinstance(name, bytes):
             name = name.decode("utf-8", "surrogateescape")
@@ -83,6 +87,7 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
             self.token.require_key_list(prefix)
 
     def reads_every(self, resource: str) -> bool:
+        """Return whether the token may read every resource of a type, and record the permission or the denial."""
         if not self.token.reads_every(resource):
             self.is_limited = True
             return False
@@ -90,6 +95,9 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
         return True
 
     def unreadable(self, resource: str, names: set[str]) -> set[str]:
+        """
+        Return the names that the token may not read. If there are none, record the permission for all of C{names}.
+        """
         if hidden := self.token.unreadable(resource, names):
             self.is_limited = True
         else:
@@ -100,7 +108,10 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
         raise TypeError("a cached read of imported services is declared with of_peer")
 
     def needs(self) -> Needs:
-        """The permissions that were checked."""
+        """
+        Return the permissions that the read has used, which another token needs to share its view. More than
+        L{_NAMES_MAX} names of one kind are replaced by their common prefix.
+        """
         if not (self._names or self._whole_types):
             return ()
         return (
@@ -113,7 +124,7 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
 
 
 def _grants(decision: PolicyAuthorizer, needs: Needs) -> bool:
-    """Whether some rules have all of these permissions."""
+    """Return whether a token's rules grant all permissions in C{needs}, so that the token may use a shared view."""
     readable = decision.readable_types
     for verb, resource, names in needs:
         if verb == "read" and resource in readable:
@@ -157,10 +168,12 @@ class Views:
         self, method: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None = None
     ) -> ReadResult | Deferred[ReadResult]:
         """
-        Run a read, or take its value from a view.
+        Return the result of a read: from a view if the method's results are cached, and otherwise by running the
+        method.
 
         @param run_steps: runs a long read; by default, in time slices.
-        @return: the result; a Deferred for a long read.
+        @return: C{(index, value, view or None, whether ACLs have hidden something)}, or a Deferred of that for a long
+            read.
         """
         store = self._store
         if method.of_peer and request.peer_name:
@@ -183,8 +196,13 @@ class Views:
         self, method: Read, request: ReadRequest, authorizer: Authorizer, index: int, run_steps: _RunSteps | None
     ) -> ReadResult | Deferred[ReadResult]:
         """
-        Take the view of the whole result, unless the token may not read all of it. If a read for other tokens fails, it
-        is repeated with this one, which may not be allowed to see the error.
+        Return a result from the view that is shared by all tokens that may read the whole result. The view is created
+        if it is missing. A token that may read only a part gets its result from L{_read_filtered}.
+
+        If the request has waited for a read that another token started, and that read fails, it is repeated with this
+        request's token, which may not be allowed to see the other's error.
+
+        @param index: the current index of the result.
         """
         if request.options.filter and not authorizer.reads_catalog:  # the filter's time would tell about hidden rows
             return self._read_filtered(method, request, authorizer, run_steps)
@@ -210,6 +228,7 @@ class Views:
             return self._read_filtered(method, request, authorizer, run_steps)
 
         def on_read(view: View | None) -> ReadResult | Deferred[ReadResult]:
+            """Use the finished view if this token may read all of it, and otherwise read with its own permissions."""
             if view is not None and (decision is None or _grants(decision, view.needs)):
                 return view.index, view.value, view, False
             return self._read_filtered(method, request, authorizer, self._slices.queue)  # many may continue now
@@ -223,7 +242,10 @@ class Views:
     def _read_filtered(
         self, method: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None
     ) -> ReadResult | Deferred[ReadResult]:
-        """Take the view for the tokens that have exactly these permissions."""
+        """
+        Return a result from the view that only tokens with exactly the same rules share. That view has only the rows
+        that they may read, and is created if it is missing.
+        """
         assert method.view_index is not None
         view_key = _filtered_key(method, request, authorizer)
         view = self._views.get(view_key)
@@ -244,10 +266,13 @@ class Views:
         run_steps: _RunSteps | None,
     ) -> View:
         """
-        Run a read and cache its value. A write drops the view even during the read, so it is never outdated.
+        Run a read, and return its new view, which is cached if the budget allows.
 
-        @param view_key: not used if a L{_RecordingAuthorizer} denies something in the first slice. The view is then for
-            its token's permissions.
+        The view watches for writes from the start. So a write during a long read drops it too, and it is never
+        outdated.
+
+        @param view_key: the key for the cache. If a L{_RecordingAuthorizer} denies something in the read's first time
+            slice, the result is incomplete, and is cached under the key for that token's rules instead.
         """
         keys = method.watch_keys(self._store, request)
         if method.order_keys is not None:
@@ -276,6 +301,9 @@ class Views:
         return view
 
     def _finish_view(self, result: tuple[int, Sized], view: View, authorizer: Authorizer) -> None:
+        """
+        Store the result of a read in its view, count its size, and pass the view to the requests that wait for it.
+        """
         view.index, view.value = result
         view.filtered = authorizer.filtered
         if type(authorizer) is _RecordingAuthorizer and not authorizer.is_limited:
@@ -287,6 +315,7 @@ class Views:
                 waiter.callback(view)
 
     def _on_read_failed(self, failure: Failure, view: View, view_key: Hashable) -> None:
+        """Drop the view of a long read that has failed, and pass the failure to the requests that wait for it."""
         if self._views.get(view_key) is view:
             self._drop(view_key)
         waiting, view.waiters, view.reading = view.waiters, None, None
@@ -305,13 +334,19 @@ class Views:
             self._mark_outdated(view)
 
     def _mark_outdated(self, view: View) -> None:
+        """Mark a view that has left the cache as outdated, and cancel its watch."""
         view.generation = OUTDATED
         if view.wait is not None:
             self._watches.cancel(view.wait)
             view.wait = None
 
     def invalidate(self, touched: set[Key] | None) -> list[Iterator[None]]:
-        """See L{txconsul.state.store.DerivedCache}."""
+        """
+        Drop the views that depend on the watch keys that a write has touched. If C{touched} is None, or too many views
+        are affected, drop all views.
+
+        @return: generators that free the dropped views later, in steps; see L{txconsul.state.store.DerivedCache}.
+        """
         if touched is not None:
             rest = self._watches.wake_in_steps(touched)
             if rest is None or len([*islice(rest, _DROP_STEPS_MAX)]) < _DROP_STEPS_MAX:
@@ -324,14 +359,17 @@ class Views:
 
 
 def _filtered_key(method: Read, request: ReadRequest, authorizer: Authorizer) -> Hashable:
-    """The key of the view for the tokens that have exactly these permissions."""
+    """Return the cache key of the view for the tokens that have exactly this authorizer's rules."""
     assert authorizer.decision is not None
     # A weak reference, so that the view does not keep the rules of a deleted token in memory.
     return method.name, request, ref(authorizer.decision)
 
 
 def _wait_for(view: View) -> Deferred[View]:
-    """Wait for the value of a long read. The read ends when the last request that waits for it is cancelled."""
+    """
+    Return a Deferred that fires with the view when its long read is done. The read is cancelled when the last request
+    that waits for it is cancelled.
+    """
 
     def cancel(cancelled: Deferred[View]) -> None:
         if view.waiters is not None and view.reading is not None:
@@ -346,7 +384,11 @@ def _wait_for(view: View) -> Deferred[View]:
 
 
 def _result_of(view: View, index: int, authorizer: Authorizer) -> ReadResult | Deferred[ReadResult]:
-    """The result of a view that is for this token. @param index: used if the view has its value already."""
+    """
+    Return the read's result from a view that this token may use, or a Deferred of it if the view is still being read.
+
+    @param index: the index to report if the view has its value already.
+    """
     reports = authorizer.reports_filtered
     if view.waiters is None:
         return index, view.value, view, view.filtered and reports
@@ -354,6 +396,7 @@ def _result_of(view: View, index: int, authorizer: Authorizer) -> ReadResult | D
 
 
 def _free_in_steps(views: Iterable[View], watches: Watches) -> Steps[None]:
+    """Cancel the watches of dropped views, and yield after every hundred so that other work can run."""
     for number, view in enumerate(views, 1):
         if view.wait is not None:
             watches.cancel(view.wait)
@@ -363,7 +406,10 @@ def _free_in_steps(views: Iterable[View], watches: Watches) -> Steps[None]:
 
 
 def without_options(request: ReadRequest) -> ReadRequest:
-    """The request without its query options, except the filter: these do not change the value."""
+    """
+    Return the request without its query options, for use in a cache key. Only the filter is kept, since the other
+    options do not change the result.
+    """
     options = request.options
     if options is DEFAULT:
         return request

@@ -1,9 +1,9 @@
 """
 The single entry point: every request, from HTTP, DNS, RPC or the agent itself, is a call of the door.
 
-Route -> check the token -> read or write -> add the response's metadata. Consistency modes, blocking queries,
-retries while there is no leader, and the encoding of commands are here and nowhere else. A response that is available
-is returned directly; only a request that must wait gets a Deferred.
+The door decides where the request runs, checks its token, reads or writes, and adds the response's metadata.
+Consistency modes, blocking queries, retries while there is no leader, and the encoding of commands are in this package
+and nowhere else. A response that is available is returned directly; only a request that must wait gets a Deferred.
 """
 
 from __future__ import annotations
@@ -66,10 +66,14 @@ class Door:
     @ivar views: in a server, the cached values of reads.
     @ivar token_watches: calls back when the permissions of a token change.
     @ivar asked: the number of calls of each method.
-    @ivar on_long_pause: called when a failed request begins one. L{leader_changed} ends it.
+    @ivar on_long_pause: called when a failed request begins to wait more than L{LONG_PAUSE_SECONDS} for its retry.
+        L{leader_changed} ends that wait.
     """
 
     def __init__(self, context: DoorContext, methods: dict[str, AnyMethod]) -> None:
+        """
+        Set up forwarding and metrics. In a server, also set up the parts that read and write the replicated state.
+        """
         self.context = context
         self._methods = methods = dict(methods)
         self._waiting: list[Deferred[None]] = []
@@ -104,10 +108,11 @@ class Door:
 
     def call(self, method: str, request: object, context: Context, term: Term | None = None) -> Any:
         """
-        Call a method; see L{ICaller}.
+        Run a method by its name, here or on the server that must run it; see L{ICaller}.
 
-        @param term: only for the write of a leader's duty.
-        @return: for a read, a L{ReadResponse}; for others, their value; or a Deferred of it.
+        @param term: set only if a background duty of the leader writes. The write then fails if that leadership has
+            ended.
+        @return: a L{ReadResponse} for a read, and the method's value for other calls; or a Deferred of either.
         """
         declared = self._methods.get(method)
         if declared is None:
@@ -119,13 +124,13 @@ class Door:
         self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
     ) -> Callable[[], None] | None:
         """
-        Call back, once, when the response to any of some reads may have changed.
+        Call C{callback} once, as soon as the response to any of the given reads may have changed.
 
-        @param calls: methods and requests, as they were called.
+        @param calls: the reads, each as a method's name and its request record.
         @param callback: called in the turn of the change. It must not raise.
-        @param token: that of the calls. It does not matter here, since any change of the ACLs in the state counts. For
-            tokens that only other servers have, use L{watch_token} too.
-        @return: call this to cancel. None if it cannot be known whether a response has changed.
+        @param token: the token of the reads. It is not used, since any change of the ACLs in the state triggers the
+            callback. For tokens that only other servers have, use L{watch_token} too.
+        @return: a function that cancels the watch, or None if one of the reads cannot be watched on this agent.
         """
         keys: list[Key] = []
         server = as_server(self.context)
@@ -165,7 +170,7 @@ class Door:
                 waiter.callback(None)
 
     def close(self) -> None:
-        """The server stops: blocking queries return at once, and no new ones wait."""
+        """Prepare for the agent's shutdown: make all blocking queries return at once, and let no new request wait."""
         self.context.closing = True
         self.context.load.stop()
         self.leader_changed()
@@ -178,7 +183,14 @@ class Door:
     # ---- routing ----
 
     def _route(self, method: AnyMethod, request: Any, context: Context, retry: Retry | None) -> object:
-        """Run a request here, or forward it to the server that must run it."""
+        """
+        Run a request here, or forward it to the server that must run it.
+
+        First the method may redirect the request, and a request that belongs to the primary datacenter is addressed to
+        it. Then L{place} decides. A follower may serve a read for the leader itself, through C{FollowerReads}.
+
+        @param retry: the deadline and state of earlier attempts; None for the first attempt.
+        """
         if retry is not None and retry.term is not None:
             retry.term.check()
         if method.redirect is not None and self.context.status.is_server:
@@ -233,9 +245,13 @@ class Door:
         self, method: AnyMethod, request: Record, context: Context, retry: Retry | None, failure: Failure | None = None
     ) -> object:
         """
-        Hold a request until there is a leader, then route it again. It fails at the deadline.
+        Keep a request waiting until the leader changes, and then route it again. It fails at the deadline of C{retry}.
 
-        @param failure: why a first attempt failed. Then the request is also tried again after a pause.
+        A request from another agent fails at once if this server is unable to serve it soon, so that the agent can try
+        another server.
+
+        @param failure: why the previous attempt failed, if there was one. The request is then also retried after a
+            pause.
         """
         server, clock = self.context, self.context.clock
         now = clock.seconds()
@@ -280,7 +296,10 @@ class Door:
         return server is not None and not server.consensus.is_running
 
     def _obstacle(self) -> str:
-        """Why this server can neither lead nor apply entries; empty if it can, and in a client agent."""
+        """
+        Return why this server can neither lead nor apply log entries. The text is empty if it can, and in a client
+        agent.
+        """
         server = as_server(self.context)
         return "" if server is None else server.consensus.obstacle
 
@@ -296,8 +315,10 @@ class Door:
 
     def _read(self, method: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None) -> object:
         """
-        Read when the state here is as fresh as the request wants; forward the request if this server is no longer the
-        leader.
+        Run a read as soon as this server's state is as fresh as the request's consistency mode demands.
+
+        For a consistent read, and for a default read when the state may not be the newest, the server first verifies
+        with a majority that it still leads. If it does not, the request is held and routed again.
         """
         if not self.context.status.caught_up:  # only this server can handle it, but not yet
             raise NotCaughtUp()
@@ -318,6 +339,7 @@ class Door:
     def _read_after_verify(
         self, _: object, method: Read | ServerMethod, request: ReadRequest, context: Context, retry: Retry | None
     ) -> object:
+        """Run a read now that the leadership is verified. Retry it later if its token or the state is not ready."""
         try:
             return self._evaluate(method, request, context)
         except _NOT_YET:
@@ -334,9 +356,12 @@ class Door:
         self, method: Read | ServerMethod, request: Any, context: Context, indexes: ReadIndexWaiter | None = None
     ) -> object:
         """
-        Authorize and run a read. It becomes a blocking query if its index is not new.
+        Authorize and run a read, and return its response or a Deferred of it.
 
-        @param indexes: if a follower serves a read that must not be stale.
+        If the result's index is not above the request's C{min_query_index}, the request becomes a blocking query and
+        waits for a change. A long read runs in time slices; an overloaded server may refuse it with L{RetryElsewhere}.
+
+        @param indexes: set if a follower serves a read that must not be stale. It waits for the leader's read index.
         """
         server = self._server
         authorizer = server.authorize(context, method.checks_token)
@@ -370,7 +395,12 @@ class Door:
         present: ReadResult | Deferred[ReadResult],
         indexes: ReadIndexWaiter | None,
     ) -> object:
-        """Start a blocking query. A consistent one is routed again if this server loses its leadership."""
+        """
+        Start a blocking query, and return the Deferred of its response. A consistent query is routed again if this
+        server loses its leadership meanwhile.
+
+        @param present: the current result of the read, or a Deferred of it.
+        """
         query = BlockingQuery(self._server, self.views, self.token_watches, method, request, context, present, indexes)
         if indexes is None and request.options.require_consistent:
             return query.done.addCallback(self._route_unfinished, self._methods[method.name], context)
@@ -390,7 +420,7 @@ class Door:
         return result
 
     def _run_timed(self, method: ServerMethod, request: Record, authorizer: Authorizer) -> object:
-        """Run a server method, and measure it if it has a timer."""
+        """Call the function of a L{ServerMethod}, and record its duration if the method has a timer metric."""
         timer = self._timers.get(method.name)
         if timer is None:
             return method.function(self.context, request, authorizer)

@@ -62,7 +62,7 @@ class RateLimit(typing.Protocol):
 
     def exceeded(self, method: str, accessor: str | None, importance: float, context: Context) -> str:
         """
-        Count a request, if it fits.
+        Count a request against the limit, unless it would exceed the limit.
 
         @param accessor: see L{txconsul.door.authorizer.TokenResolver.accessor_of}.
         @return: the name of the limit that the request exceeds; empty for none.
@@ -76,11 +76,16 @@ class ExemptRequests(typing.Protocol):
     """The requests that pass although they exceed a limit."""
 
     def is_exempt(self, method: str, request: object, context: Context, may_wait: bool) -> bool | Deferred[None]:
-        """@return: a Deferred only if C{may_wait}, and the token must be looked up first. Then call this again."""
+        """
+        Return whether a request may pass although it exceeds a limit.
+
+        If C{may_wait} is set and the token must be looked up first, return a Deferred. Call this again when it has
+        fired.
+        """
 
 
 class ClientRateLimit:
-    """C{limits.rpc_rate}: how often this agent calls servers, or the server that it is."""
+    """The limit C{limits.rpc_rate}: how often this agent may call servers. In a server, calls to itself count too."""
 
     enforced = True
 
@@ -103,7 +108,8 @@ class ClientRateLimit:
         Set a new rate and burst. An unchanged limit keeps its state.
 
         @param rate: requests a second; 0 or infinity for no limit.
-        @param burst: what one client may send at once. The reserve is added, since a burst may be as small as 1.
+        @param burst: how many requests one client may send at once. A reserve is added on top of it, since the burst
+            may be as small as 1.
         """
         reserve = min(max(burst / 5, 2.0), burst)
         changed = SharedRate(rate or math.inf, burst + reserve, reserve, self._seconds())
@@ -111,7 +117,10 @@ class ClientRateLimit:
             self._rate = changed
 
     def exceeded(self, method: str, accessor: str | None, importance: float, context: Context) -> str:
-        """See L{RateLimit}. Methods of the agent itself call a server only to look up an unknown token."""
+        """
+        Count a request, and return C{rpc_rate} if it exceeds the limit, or else an empty string. Methods that the agent
+        serves itself count only if their token is unknown, because only its lookup calls a server.
+        """
         if method in self._agent_methods and accessor is not None:
             return ""
         return self._rate.refusal(accessor or ANONYMOUS, importance, self._seconds()) and "rpc_rate"
@@ -136,6 +145,7 @@ class ServerRateLimits:
         seconds: Callable[[], float],
         metrics: Metrics,
     ) -> None:
+        """Start with the limits disabled. L{change} sets them."""
         self.kinds = kinds_of(methods)
         self.refused_at = -math.inf
         self._excluded: frozenset[str] = frozenset()
@@ -181,6 +191,7 @@ class ServerRateLimits:
                 self._rates[kind] = changed
 
     def exceeded(self, method: str, accessor: str | None, importance: float, context: Context) -> str:
+        """Count a request as a read or a write. Return the name of the limit that it exceeds, or an empty string."""
         kind = self.kinds.get(method)
         if kind is None or method in self._excluded:
             return ""
@@ -193,13 +204,16 @@ class ServerRateLimits:
         return self.error_in_mode(self._mode, method, limit)
 
     def error_in_mode(self, mode: str, method: str, limit: str) -> TxconsulError:
-        """Like L{error}, for another limit of this server."""
+        """
+        Count an exceeded limit in the metrics under C{mode}, and return the error for the client. Only the leader can
+        write, so a write there must be retried later. Other requests may be retried at another server.
+        """
         self._exceeded.add(limit, method, mode)
         return RetryLater() if self.kinds[method] is WRITE and self._is_leader() else RetryElsewhere()
 
 
 def kinds_of(methods: Mapping[str, AnyMethod]) -> dict[str, str]:
-    """L{READ} or L{WRITE} for each method that servers limit."""
+    """Return L{READ} or L{WRITE} for each method that servers limit, by the method's name."""
     limited = [(name, one) for name, one in methods.items() if one.rule is not Rule.AGENT and one.group.rate_limited]
     return {name: WRITE if one.writes else READ for name, one in limited} | {SUBSCRIBE: READ, DATAPLANE_BOOTSTRAP: READ}
 
@@ -223,7 +237,10 @@ class LimitedRequests:
         self._not_logged = metrics.counter("rpc.rate_limit.log_dropped")
 
     def report(self, accessor: str, limit: str, enforced: bool, method: str, context: Context) -> None:
-        """Report one request."""
+        """
+        Count a request that has exceeded a limit for each client of C{txconsul top}, and log it unless the log is
+        throttled.
+        """
         key = (accessor, limit)
         for counter in self.counters.values():
             if key in counter or len(counter) < COUNTED_MAX:
@@ -254,7 +271,10 @@ class TokenLookups:
         self._next_at = 0.0
 
     def look_up(self, token: str) -> Deferred[None] | None:
-        """Return a Deferred that fires after the lookup, whatever its result; None if too many wait."""
+        """
+        Schedule the lookup of a token. Return a Deferred that fires after it, whatever its result, or None if too many
+        lookups are waiting already.
+        """
         clock = self._agent.clock
         now = clock.seconds()
         wait = max(self._next_at - now, 0.0)
@@ -265,6 +285,7 @@ class TokenLookups:
         return turn.addCallback(lambda _: self._resolve(token)).addErrback(ignore_refusal)
 
     def _resolve(self, token: str) -> Deferred[None]:
+        """Start to resolve a token, and return a Deferred that fires when the result is known."""
         try:
             self._agent.authorizer(token)
         except TokenUnresolved as unresolved:
@@ -309,7 +330,7 @@ class RateLimiter:
 
     def check(self, method: str, context: Context) -> None:
         """
-        Count a request that is served without a call: L{SUBSCRIBE} or L{DATAPLANE_BOOTSTRAP}.
+        Apply the limits to a gRPC request that does not pass the door: L{SUBSCRIBE} or L{DATAPLANE_BOOTSTRAP}.
 
         @raise TxconsulError: it exceeds a limit. An unknown token is looked up for the client's next attempt.
         """
@@ -321,6 +342,14 @@ class RateLimiter:
                 raise self._report(*exceeded, method, context, accessor)
 
     def _call_within_limits(self, method: str, request: object, context: Context, may_wait: bool = True) -> object:
+        """
+        Call the door, unless the request exceeds an enforced limit. The agent's own calls are not limited.
+
+        A request with an unknown token counts as anonymous at first. If that share is used up, the request waits once
+        for the token's lookup, and is counted again.
+
+        @param may_wait: False for that second attempt.
+        """
         if context is not ITSELF:
             accessor = accessor_of(self._agent, context.token)
             if (exceeded := self._count(method, request, context, accessor, may_wait)) is not None:
@@ -339,7 +368,8 @@ class RateLimiter:
         """
         Count a request against all limits.
 
-        @return: the one that refuses it, with its name; a Deferred if it may be exempt once its token is known.
+        @return: None if the request may pass; the limit that refuses it, with its name; or a Deferred if the request
+            may turn out to be exempt once its token is known.
         """
         importance = importance_of(self._agent, method, request, context) if accessor else ORDINARY
         for limit in self._on:
@@ -356,6 +386,7 @@ class RateLimiter:
     def _report(
         self, limit: RateLimit, name: str, method: str, context: Context, accessor: str | None
     ) -> TxconsulError:
+        """Log and count a request that exceeds a limit, and return the error for it."""
         if accessor and self._agent.token_uses is not None:  # a refused token is in use too
             self._agent.token_uses.add(accessor, self._agent.clock.seconds())
         self._limited.report(accessor or ANONYMOUS, name, limit.enforced, method, context)

@@ -1,5 +1,5 @@
 """
-Where a request runs: one pure function, the same on every server that it passes.
+Decides where a request runs. Every agent that the request passes calls the same pure function.
 
 Source: Consul's consistency modes.
 """
@@ -15,10 +15,15 @@ _AGENT, _SERVER, _READ, _HERE = Rule.AGENT, Rule.SERVER, Rule.READ, NextHop.HERE
 
 def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -> NextHop:
     """
-    Decide whether a request runs here, on the leader, on any server or in another datacenter.
+    Return where a request must run: here, on the leader, on any server, or in another datacenter.
 
-    @param datacenter: the one that the request names; empty for this one.
-    @param allow_stale: it is a read that any server may handle.
+    The result is C{NOWHERE} if the request needs the leader and no leader is known.
+
+    @param rule: where the request's method may run: on any agent, on any server, or, for other rules, on the leader.
+    @param datacenter: the datacenter that the request names; empty for the local one.
+    @param allow_stale: whether the client accepts a stale result, so that a follower that has caught up may serve a
+        read.
+    @param status: the role of this agent, and what it knows about the leader.
     """
     if rule is _AGENT:
         return _HERE

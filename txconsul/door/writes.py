@@ -29,8 +29,10 @@ class Writes:
     """
     Commits the writes of one door.
 
-    @param timers: by method.
-    @param forwarded_slices: runs the long work of calls from other agents.
+    @param timers: the metric for the duration of each method, by the method's name.
+    @param forwarded_slices: runs the long work of calls from other agents in time slices.
+    @param route: routes a request again from the start.
+    @param hold: keeps a request waiting until there is a leader.
     @ivar pending_bytes: the size of the writes that are proposed and not applied.
     """
 
@@ -51,7 +53,13 @@ class Writes:
         self.pending_bytes = 0
 
     def write(self, method: Write, request: Record, context: Context, retry: Retry | None) -> object:
-        """Authorize and commit a write. Returns its reply, or a Deferred of it."""
+        """
+        Resolve the caller's token, let the method prepare its command, and propose the command to Raft.
+
+        A method with much work is a generator, which runs in time slices.
+
+        @return: the write's reply, or a Deferred of it.
+        """
         server = self.server
         started = self.seconds()
         authorizer = server.authorize(context, method.checks_token)
@@ -64,18 +72,23 @@ class Writes:
         return write.commit(prepared)
 
     def slicer_for(self, context: Context) -> TimeSlicer:
-        """What runs the long work of a call."""
+        """
+        Return the L{TimeSlicer} for the long work of a call. Calls that other agents have forwarded use a separate one,
+        so that they do not wait behind this agent's own clients.
+        """
         return self._forwarded_slices if type(context) is Relayed else self.server.slices
 
 
 class _Write(msgspec.Struct, eq=False):
     """
-    One attempt to write: the L{Waiter<txconsul.scheduling.core_driver.Waiter>} of its command. The caller's
-    Deferred has no callbacks of the door. A command that was proposed stays pending, and C{after} is called, even if
-    the caller cancels.
+    One attempt to commit a write. Consensus reports the command's outcome by calling L{callback} or L{errback}, as for
+    any L{Waiter<txconsul.scheduling.core_driver.Waiter>}.
+
+    The door adds no callbacks to the caller's Deferred. So even if the caller cancels it, a proposed command stays
+    pending, and the method's C{after} hook is called.
 
     @ivar done: the caller's Deferred, until it has fired.
-    @ivar rest: makes the reply, if that is not at hand when the command has ended.
+    @ivar rest: a Deferred of the reply, if more work is needed after the command was applied or refused.
     """
 
     writes: Writes
@@ -92,7 +105,15 @@ class _Write(msgspec.Struct, eq=False):
     rest: Deferred[object] | None = None
 
     def commit(self, prepared: Record | NoCommit) -> object:
-        """Propose what the method has prepared. Returns the reply, or a Deferred of it."""
+        """
+        Encode the command that the method has prepared, and propose it to Raft.
+
+        If too many bytes of writes are pending, the write may be refused. If the method's C{before} hook returns other
+        commands, those are committed first.
+
+        @param prepared: the command, or L{NoCommit} with the reply if there is nothing to write.
+        @return: the reply, or a Deferred of it.
+        """
         if type(prepared) is NoCommit:
             return prepared.value
         server, method = self.writes.server, self.method
@@ -119,7 +140,10 @@ class _Write(msgspec.Struct, eq=False):
         return done
 
     def callback(self, result: object) -> None:
-        """The command was applied."""
+        """
+        Finish a write whose command was applied: stop counting it as pending, record its duration, and reply with
+        C{result}. If the method has a C{follow_up} hook, the reply waits for it.
+        """
         writes, method = self.writes, self.method
         writes.pending_bytes -= self.size
         if self.pending is not None:
@@ -132,6 +156,10 @@ class _Write(msgspec.Struct, eq=False):
             self._make_reply(result)
 
     def _make_reply(self, result: object) -> None:
+        """
+        Turn the command's result into the reply, and send it to the caller. The method's C{after} hook converts the
+        result, and its C{visible} hook removes what the caller's token may not read.
+        """
         writes, method = self.writes, self.method
         try:
             if method.after is not None:
@@ -146,7 +174,10 @@ class _Write(msgspec.Struct, eq=False):
             self._reply(result)
 
     def errback(self, error: Exception) -> None:
-        """The command was refused, or its outcome is unknown."""
+        """
+        Finish a write whose command was refused, or whose outcome is unknown: stop counting it as pending, and pass the
+        error to L{_on_failure} if the caller still waits.
+        """
         self.writes.pending_bytes -= self.size
         if self.pending is not None:
             self.writes.server.leader.pending.remove(self.pending)
@@ -170,7 +201,11 @@ class _Write(msgspec.Struct, eq=False):
             self.rest.cancel()
 
     def _propose_first(self, commands: list[tuple[Command, Record]]) -> Deferred[object]:
-        """Commit a part of a write, and then route it again. It continues if the caller cancels the request."""
+        """
+        Commit commands that must precede the write, and then route the request again from the start.
+
+        The caller gets a separate Deferred, so that the write continues if the caller cancels the request.
+        """
         propose = self.writes.server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         repeated = gatherResults(proposals, consumeErrors=True).addCallbacks(
@@ -182,12 +217,20 @@ class _Write(msgspec.Struct, eq=False):
         return done
 
     def _route_rest(self, _: object) -> object:
+        """
+        Route the request again, now that its preceding commands are committed. It is marked as begun, so that the limit
+        on pending writes does not refuse it halfway.
+        """
         term = None if self.retry is None else self.retry.term
         seconds = self.writes.server.hold_timeout if term is None else 0.0
         retry = Retry(self.writes.seconds() + seconds, seconds, has_begun=True, term=term)
         return self.writes.route(self.method, self.request, self.context, retry)
 
     def _on_failure(self, failure: Failure) -> object:
+        """
+        Handle a failed proposal. Without a leader, hold the request for another attempt. If the command was refused,
+        put the method's own words for a refusal before the error's text.
+        """
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
             return self.writes.hold(self.method, self.request, self.context, self.retry, failure)
         if self.method.refusal and isinstance(failure.value, RequestRefused):

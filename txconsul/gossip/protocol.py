@@ -1,6 +1,8 @@
 """
-How the members of a gossip pool communicate: by packets and, for whole states, by streams. Each stream is a TCP
-connection for one request, and at most one response.
+The Twisted protocols by which the members of a gossip pool communicate: UDP packets and, for whole states, streams. A
+stream is a TCP connection for one request, and at most one response.
+
+The "node" here is the pool's pure core, which decides what to send. These protocols only carry its messages.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ def printable(text: object) -> str:
 
 
 def is_key_error(error: str) -> bool:
-    """Whether a stream has failed because its two sides have different keys, or only one has any."""
+    """Return whether a stream's error says that the two sides have different gossip keys, or only one has any."""
     return "could decrypt" in error or "encryption is" in error
 
 
@@ -76,13 +78,14 @@ def addr_of(host: str) -> bytes:
 
 class GossipProtocol(DatagramProtocol):
     """
-    Sends and receives for one pool: packets itself, and each stream with a L{GossipStream}.
+    Sends and receives the gossip of one pool. It handles packets itself, and each stream with a L{GossipStream}.
 
-    @ivar wrapping: the pool's label and keys.
+    @ivar wrapping: adds and removes the pool's label and encryption.
     @ivar log: for lines that other hosts cause.
     @ivar streams: the open streams.
-    @ivar counts: see L{GossipPool<txconsul.gossip.pool.GossipPool>}, like C{state_bytes}.
-    @ivar refused_by: the last addresses at which this node's streams have failed for a key or for TLS.
+    @ivar counts: counters for the metrics. L{GossipPool<txconsul.gossip.pool.GossipPool>} describes them, and
+        C{state_bytes} too.
+    @ivar refused_by: the most recent addresses at which this node's streams have failed because of a gossip key or TLS.
     @ivar queues: the transport of packets if they travel over connections; None for UDP.
     @ivar by_name: the transport of packets and streams if it finds members by their names; otherwise None.
     """
@@ -100,6 +103,8 @@ class GossipProtocol(DatagramProtocol):
         allowed: Sequence[str],
     ) -> None:
         """
+        Create the protocol of a pool. It opens no port until L{listen} is called.
+
         @param stream_timeout: seconds that an incoming stream may take.
         @param allowed: networks, C{HOST/BITS}, in which members must be; empty for all.
         """
@@ -130,9 +135,9 @@ class GossipProtocol(DatagramProtocol):
     @inlineCallbacks
     def listen(self, host: str, requested_port: int) -> Generator[Deferred[Any], Any, int]:
         """
-        Listen on one port with TCP and UDP.
+        Listen on the same port number with TCP and UDP. For port 0, try several until one is free for both.
 
-        @return: a Deferred of the port.
+        @return: a Deferred of the port's number.
         """
         quoted = host.replace(":", r"\:")
         for tries_left in reversed(range(_PORT_TRIES if requested_port == 0 else 1)):
@@ -175,6 +180,9 @@ class GossipProtocol(DatagramProtocol):
     # ---- packets ----
 
     def datagramReceived(self, datagram: bytes, addr: tuple[str, int]) -> None:
+        """
+        Decrypt and decode a packet, and pass each of its messages to the node. An invalid packet is logged and dropped.
+        """
         node, (host, port) = self._pool.node, addr[:2]
         if node is None:
             return
@@ -209,7 +217,9 @@ class GossipProtocol(DatagramProtocol):
         self._pool.schedule_drain()
 
     def send(self, packet: swim.SendPacket) -> None:
-        """Send a packet of the node."""
+        """
+        Compress and encrypt one of the node's packets as the pool demands, and send it. An error counts as packet loss.
+        """
         addr, port = packet.to
         if self._sending_since is None:
             self._sending_since = self.clock.seconds()
@@ -235,7 +245,10 @@ class GossipProtocol(DatagramProtocol):
     # ---- streams ----
 
     def run(self, steps: Steps[None]) -> None:
-        """Do the work of a stream in slices. The first one runs at once, and is enough for a small pool."""
+        """
+        Run a stream's encoding or decoding in time slices, so that the state of a large pool does not block the
+        reactor. The first slice runs at once, and is enough for a small pool.
+        """
         work = self._slices.result(steps)
         if isinstance(work, Deferred):
             self._running.add(work)
@@ -256,14 +269,17 @@ class GossipProtocol(DatagramProtocol):
 
     def serve(self, request: StreamMessage) -> StreamMessage | None:
         """
-        A request was received on a stream.
+        Pass a request that has arrived on a stream to the node.
 
-        @return: the response, if there is one.
+        @return: the node's response, or None if the request has none.
         """
         return self._pool.do(lambda node, now: node.serve(request, now))
 
     def request(self, request: swim.StreamRequest) -> None:
-        """Send a request of the node."""
+        """
+        Open a stream to another member, and send one of the node's requests on it. The outcome is reported to
+        L{response_received} or L{failed}.
+        """
         addr, port = request.to
         if type(request.message) is PushPull:
             self._push_pulls[request.number] = self.clock.seconds()
@@ -278,16 +294,18 @@ class GossipProtocol(DatagramProtocol):
         """
         Ping an address over a stream. That changes no member's state.
 
-        @param name: of the member there; empty if it is not known.
-        @return: the error; empty if it has responded within so many seconds.
+        @param name: the name of the member at that address; empty if it is not known.
+        @return: a Deferred of the error's text, which is empty if the member has responded within C{seconds}.
         """
         return self._send_ping(Ping(), address, name, seconds).addCallback(lambda result: result[0])
 
     def locate(self, address: Address, name: str, seconds: float) -> Deferred[Address | None]:
         """
-        Ask over a stream whether a member runs at an address. One agent may respond at several.
+        Ask over a stream whether the member C{name} runs at an address. One agent may be reachable at several
+        addresses.
 
-        @return: the address that it advertises, or the given one if it does not say that; None without a response.
+        @return: a Deferred of the address that the member advertises, or of the given address if the response names
+            none. It fires with None if the member does not respond.
         """
 
         def read(result: tuple[str, StreamMessage | None]) -> Address | None:
@@ -299,9 +317,9 @@ class GossipProtocol(DatagramProtocol):
         self, ping: Ping, address: Address, name: str, seconds: float
     ) -> Deferred[tuple[str, StreamMessage | None]]:
         """
-        Send a ping over a stream, and wait for its response.
+        Send a ping over a stream. It gets a negative number, which tells its response from those for the node.
 
-        @return: the error, and the response.
+        @return: a Deferred of C{(error text, response)}.
         """
         self._ping_number -= 1
         pinged = self._pings[self._ping_number] = Deferred()
@@ -309,7 +327,9 @@ class GossipProtocol(DatagramProtocol):
         return pinged
 
     def response_received(self, request: swim.StreamRequest, response: StreamMessage) -> None:
-        """Pass the response to a request to the node."""
+        """
+        Finish a request that has got its response, and pass the response to the node if the request was the node's.
+        """
         self._end_request(request, response.error if isinstance(response, ErrorMessage) else "", response)
         if request.number >= 0:
             self._pool.do(lambda node, now: node.answered(request.number, response, now))
@@ -321,6 +341,10 @@ class GossipProtocol(DatagramProtocol):
             self._pool.do(lambda node, now: node.failed(request.number, reason, now))
 
     def _end_request(self, request: swim.StreamRequest, error: str, response: StreamMessage | None = None) -> None:
+        """
+        Record the outcome of a stream request: update C{refused_by}, fire the Deferred of a ping, and measure the
+        duration of a push/pull (an exchange of whole states).
+        """
         self.refused_by.pop(request.to, None)
         if is_key_error(error) or is_tls_error(error):
             self.refused_by[request.to] = None
@@ -339,7 +363,11 @@ class GossipStream(TimeoutMixin, Protocol):
     transport: IStreamTransport
 
     def __init__(self, owner: GossipProtocol, seconds: float) -> None:
-        """@param seconds: how long it may take, beside the time for its bytes."""
+        """
+        Start the stream's timeout.
+
+        @param seconds: the time limit, which L{_allow_time_for} extends for long messages.
+        """
         self._owner = owner
         self._reader = StreamReader(owner.wrapping)
         self._received = self._bytes = 0
@@ -358,7 +386,7 @@ class GossipStream(TimeoutMixin, Protocol):
 
     def read(self, data: bytes) -> Steps[StreamMessage | None]:
         """
-        Add received bytes, and return the message when it is complete.
+        Decode received bytes in steps. Return the message if it is complete now, and otherwise None.
 
         @raise BadGossip: see L{StreamReader.feed}.
         """
@@ -380,7 +408,9 @@ class GossipStream(TimeoutMixin, Protocol):
         self.transport.write(data)
 
     def _allow_time_for(self, data: bytes) -> None:
-        """Extend the time limit, since the state of a large pool takes long on a thin link."""
+        """
+        Extend the stream's time limit for the bytes transferred, since a large pool's state takes long on a slow link.
+        """
         self._bytes += len(data)
         if self._bytes > SLOWEST_RATE and self.timeOut is not None:
             extra = min(self._bytes / SLOWEST_RATE, EXTRA_SECONDS_MAX)
@@ -405,6 +435,10 @@ class IncomingStream(GossipStream):
             self._owner.run(self._serve(data))
 
     def _serve(self, data: bytes) -> Steps[None]:
+        """
+        Decode received bytes. When the request is complete, send the node's response and close the connection. An
+        invalid request gets an error message.
+        """
         sender = self.transport.getPeer()
         try:
             request = yield from self.read(data)
@@ -434,6 +468,7 @@ class StreamFactory(Factory):
         self._owner = owner
 
     def buildProtocol(self, addr: object) -> Protocol | None:
+        """Return the protocol for a new stream, or None to refuse it if L{STREAMS_MAX} streams are open."""
         if len(self._owner.streams) >= STREAMS_MAX:
             self._owner.log.warn(
                 getattr(addr, "host", ""), "too many gossip streams: one from {peer} is refused", peer=addr
@@ -452,6 +487,7 @@ class OutgoingStream(GossipStream):
         self._ended = False
 
     def connectionMade(self) -> None:
+        """Send the request, unless it has timed out while the connection was being made."""
         super().connectionMade()
         if self._ended:
             self.transport.abortConnection()
@@ -464,6 +500,7 @@ class OutgoingStream(GossipStream):
             self._owner.run(self._read_response(data))
 
     def _read_response(self, data: bytes) -> Steps[None]:
+        """Decode received bytes. When the response is complete, report it and close the connection."""
         self._owner.turns.reading(self._request)
         try:
             response = yield from self.read(data)
@@ -498,6 +535,7 @@ class OutgoingStream(GossipStream):
         self._report_once(lambda: self._owner.failed(self._request, reason))
 
     def _report_once(self, report: Callable[[], None]) -> None:
+        """Report the request's outcome by calling C{report}, and stop the timeout. Only the first outcome counts."""
         if self._ended:
             return
         self._ended = True

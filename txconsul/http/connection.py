@@ -168,6 +168,7 @@ class HTTPConnection:
         self.factory.secured(self, self._reader.client)
 
     def dataReceived(self, data: bytes) -> None:
+        """Serve the received requests, or buffer the bytes while busy. A closing connection drops them."""
         if self._closing:
             self._lingered += len(data)
             if self._lingered > LINGER_BYTES_MAX:
@@ -179,10 +180,7 @@ class HTTPConnection:
             self._set_reading()
 
     def readConnectionLost(self) -> None:
-        """
-        The client has closed its sending side, or the whole connection: this cannot be distinguished yet. The running
-        request may still get its response, unless the agent is overloaded or has too many connections.
-        """
+        """Handle the client's close. It may be a half-close, so the running request may still get its response."""
         self._half_closed = True
         if self._ended:
             self.transport.loseConnection()
@@ -202,6 +200,7 @@ class HTTPConnection:
         return all(drops)
 
     def _ask_again(self) -> None:
+        """Abort the connection of a client that has closed, if the factory now wants its requests dropped."""
         report = self.factory.gone_clients.on_closed
         if self._queue:
             self._drop_if(all(slot.deferred is not None and report(slot.request, 0.0) for slot in self._queue))
@@ -219,7 +218,7 @@ class HTTPConnection:
         """See L{IHalfCloseableProtocol}: this side's own half-close is complete."""
 
     def connectionLost(self, reason: Failure = DONE) -> None:
-        """See L{IProtocol}. Cancel all that waits for this client."""
+        """Release everything that the connection holds, and cancel the requests that wait for responses."""
         if self._lost:
             return
         self._lost = self._closing = self._ended = True
@@ -253,7 +252,7 @@ class HTTPConnection:
     # ---- requests ----
 
     def _serve(self, data: bytes = b"") -> None:
-        """Read and handle requests, until there are no more, one has to wait, or this turn's share is used up."""
+        """Parse and handle requests until none is left, one must wait, or this turn's share is used up."""
         reader = self._reader
         factory = self.factory
         out: list[bytes] = []
@@ -291,7 +290,7 @@ class HTTPConnection:
             self._decide_next_step(left <= 0)
 
     def _needs_decision(self) -> bool:
-        """Whether the connection does more than wait for a request: it has a timeout, streams, pauses or closes."""
+        """Return whether the connection has a timeout, streams, pauses or closes; see L{_decide_next_step}."""
         return (
             self._timing is not None
             or self._stream is not None
@@ -301,7 +300,7 @@ class HTTPConnection:
         )
 
     def _decide_next_step(self, turn_over: bool) -> None:
-        """Decide what a connection waits for after a turn that left something undone."""
+        """Choose between streaming, closing, and waiting for data or for a turn. Set the matching timeout."""
         if self._lost:
             return
         reader, factory = self._reader, self.factory
@@ -347,6 +346,7 @@ class HTTPConnection:
             self._set_deadline(None)
 
     def _wait_for_sink(self) -> None:
+        """Continue to serve when the sink of a request's body is ready for more. Abort if the sink fails."""
         sink_ready = self._reader.waiting
         if not isinstance(sink_ready, Deferred) or self._sink_ready is sink_ready:
             return
@@ -364,6 +364,7 @@ class HTTPConnection:
         sink_ready.addBoth(proceed)
 
     def _set_reading(self) -> None:
+        """Pause or resume reading from the transport, depending on whether more data can be accepted now."""
         busy = self._stream is not None or self._is_queue_full()
         should_read = self._closing or (
             not self.paused
@@ -379,7 +380,7 @@ class HTTPConnection:
                 self.transport.pauseProducing()
 
     def _is_queue_full(self) -> bool:
-        """Whether enough requests wait for responses, or the last one may write, so that the next must wait."""
+        """Return whether the next request must wait: the queue is at its limit, or ends with an unfinished write."""
         queue = self._queue
         if not queue:
             return False
@@ -439,6 +440,7 @@ class HTTPConnection:
     # ---- responses ----
 
     def _queue_response(self, request: Request, response: HTTPResponse | Deferred[HTTPResponse]) -> None:
+        """Queue a response that is not ready or must follow earlier ones, so that the order is kept."""
         slot = _Slot(request)
         self._queue.append(slot)
         if isinstance(response, Deferred):
@@ -450,7 +452,7 @@ class HTTPConnection:
             self._closing = True
 
     def _on_response(self, response: object, slot: _Slot) -> None:
-        """Take the response to a request, or the failure of its Deferred."""
+        """Store a queued request's response or error response, and send it if it is next in order."""
         slot.deferred = None
         queue = self._queue
         if slot not in queue:  # it was cancelled
@@ -535,6 +537,7 @@ class HTTPConnection:
             self._stream = stream
 
     def _connection_header(self, request: Request, response: HTTPResponse) -> bytes:
+        """Return the response's C{Connection} header, if any. The last response also starts the closing."""
         if response.close:
             self._drop_queue()
         if not self._queue and (response.close or self._closing or not request.keep_alive):
@@ -556,7 +559,7 @@ class HTTPConnection:
         self._lingered = 1  # the client may still be sending
 
     def close_soon(self) -> None:
-        """The server stops: close after the running requests."""
+        """Close the connection after the running requests, because the server stops."""
         if self._lost or self._ended:
             return
         if self._reader.in_body:
@@ -578,7 +581,7 @@ class HTTPConnection:
             self.transport.abortConnection()
 
     def _finish(self) -> None:
-        """All responses are sent: close so that the client can still read them."""
+        """Close the connection after the last response, so that the client can still read that response."""
         if self._ended:
             return
         self._ended = True

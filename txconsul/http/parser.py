@@ -1,5 +1,5 @@
 """
-Parses HTTP/1.1 requests, without I/O.
+Parses HTTP/1.1 requests, without I/O. A request's I{head} is its request line with its header lines.
 
 Rule 1: a head is parsed only when it is complete. So the result does not depend on how the bytes were split, and a slow
 client causes no repeated work.
@@ -47,7 +47,7 @@ HELD_BYTES_MAX = 32 << 20
 #: The share of the budget for cached header blocks, and the longest of them. Each token has a block of its own.
 CACHED_BLOCKS_SHARE = 1 / 8
 CACHED_BLOCK_BYTES_MAX = 2048
-#: The same for heads.
+#: The share of the budget for cached heads, and the longest head that is cached.
 CACHED_HEADS_SHARE = 1 / 12
 CACHED_HEAD_BYTES_MAX = 1024
 #: Memory beside the text: of a block, of a head with what the application prepares, and of a line or a parameter.
@@ -91,9 +91,11 @@ class HeaderBlock(Struct, gc=False):
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """
-        Add a line.
+        Store one header, and note what it says about the host, the body's length and the connection. httptools calls
+        this for each header line.
 
-        @raise RequestUnreadable: there are too many, or the body has a framing that is not supported.
+        @raise RequestUnreadable: there are too many lines, a value is too long, or the transfer encoding is not
+            supported.
         """
         self.lines += 1
         if self.lines > HEADERS_MAX:
@@ -125,7 +127,9 @@ class HeaderBlock(Struct, gc=False):
 
 def _parse_block(block: bytes) -> HeaderBlock:
     """
-    Parse the rest of a head, from the last digit of its version.
+    Parse the header lines of a request with httptools, which is given a dummy request line before them.
+
+    @param block: the last digit of the HTTP version, followed by the header lines.
 
     @raise RequestUnreadable: the lines are malformed, too many, name no single host, or give the body a framing that is
         not supported.
@@ -159,7 +163,11 @@ def _request_line_error(head: bytes) -> RequestUnreadable:
 
 
 def _check_target_size(data: bytes) -> None:
-    """@raise RequestUnreadable: the target of a long head exceeds its limit."""
+    """
+    Check that the target (path and query) in the request line at the start of C{data} is not too long.
+
+    @raise RequestUnreadable: it has more than L{TARGET_BYTES_MAX} bytes.
+    """
     start = data.find(b" ", 0, METHOD_BYTES_MAX + 1) + 1
     end = start + TARGET_BYTES_MAX + 1
     if start and len(data) >= end and data.find(b" ", start, end) < 0:
@@ -168,7 +176,8 @@ def _check_target_size(data: bytes) -> None:
 
 def _normalize_target(method: bytes, target: bytes) -> bytes:
     """
-    Replace an absolute target by its path.
+    Return the path and query of a target that is a whole URL, such as C{http://host/path}. The target C{*} of
+    C{OPTIONS} is returned unchanged.
 
     @raise RequestUnreadable: the target is not valid for the method (RFC 9112, 3.2).
     """
@@ -220,9 +229,11 @@ class Rules:
 
     def parse_head(self, data: bytes) -> Head:
         """
-        Parse and cache a head, without the empty line at its end.
+        Parse a request line with its header lines, and cache the result. The header lines are also cached by
+        themselves, since requests for different paths often share them.
 
-        @raise RequestUnreadable: it is malformed or too long.
+        @param data: the head, without the empty line at its end.
+        @raise RequestUnreadable: the head is malformed or too long.
         """
         size = len(data)
         if size + 4 > self.head_bytes_max:
@@ -319,7 +330,7 @@ class RequestReader:
         return self.next()
 
     def hold(self, data: bytes) -> None:
-        """Add received bytes for L{next}."""
+        """Append received bytes to the buffer without parsing them. L{next} parses them later."""
         held = self._data
         if not held:
             self._data = data
@@ -332,7 +343,10 @@ class RequestReader:
             held += data
 
     def next(self) -> Request | None:
-        """The next complete request; None if more bytes are needed. It raises the same errors as L{receive}."""
+        """
+        Parse and return the next request in the buffer, or None if it is incomplete. The errors are those of
+        L{receive}.
+        """
         if self._request is not None:
             return self._continue_body(self._request)
         data = self._data
@@ -350,7 +364,11 @@ class RequestReader:
         return self._start_request(data[at:end])
 
     def _start_request(self, data: bytes) -> Request | None:
-        """@param data: a head without the empty line at its end. The held bytes start with its body."""
+        """
+        Make a request from a complete head, which is parsed unless it is cached. Return None if the body is incomplete.
+
+        @param data: the head without the empty line at its end. The buffer starts with the request's body.
+        """
         heads = self._rules.heads
         head = heads.get(data)
         if head is None:
@@ -380,9 +398,10 @@ class RequestReader:
 
     def _count(self, size: int) -> None:
         """
-        Count bytes that an unfinished request holds.
+        Record that this connection's unfinished request now holds C{size} bytes of the memory that all connections of
+        the listener share.
 
-        @raise RequestUnreadable: they exceed the limit.
+        @raise RequestUnreadable: the shared limit is exceeded, and this request holds more than an equal share of it.
         """
         rules = self._rules
         if not self._counted:
@@ -393,13 +412,19 @@ class RequestReader:
             raise RequestUnreadable(503, "too many unfinished requests")
 
     def _release(self) -> None:
+        """Stop counting this connection's request against the listener's memory for unfinished requests."""
         if self._counted:
             self._rules.held -= self._counted
             self._rules.unfinished -= 1
             self._counted = 0
 
     def _buffer_partial_head(self) -> Request | None:
-        """Keep an incomplete head, and check once whether it can still become valid."""
+        """
+        Keep an incomplete head in the buffer, and refuse it early if it is already malformed or too long.
+
+        C{_scanned} remembers how far the bytes were checked, so that they are not checked again. The result is None,
+        unless a complete request follows empty lines at the start of the buffer.
+        """
         data, at = self._data, self._at
         while data[at : at + 2] == b"\r\n":
             at += 2  # empty lines before a request are skipped (RFC 9112, 2.2)
@@ -432,6 +457,12 @@ class RequestReader:
         return None
 
     def _start_body(self, request: Request, block: HeaderBlock) -> Request | None:
+        """
+        Ask the application for the size limit and the sink of a request's body, and start to read the body.
+
+        @return: the request if its body is complete already, otherwise None.
+        @raise BodyRefused: the body is too large, or the application has refused it.
+        """
         if block.flags & _EXPECT_OTHER:
             raise RequestUnreadable(417)
         length = block.length
@@ -463,7 +494,7 @@ class RequestReader:
         return self._continue_body(request)
 
     def _skip(self, at: int) -> None:
-        """Drop the bytes before this position."""
+        """Drop the buffer's bytes before offset C{at}, because they have been parsed."""
         data = self._data
         if at == len(data):
             self._data = b""
@@ -476,6 +507,10 @@ class RequestReader:
             self._at = at
 
     def _continue_body(self, request: Request) -> Request | None:
+        """
+        Pass the buffered bytes to the reader of the current body. Return the request if its body is now complete, and
+        None if more bytes are needed or the body's sink is busy.
+        """
         body = self._body
         if self.waiting is not None or body is None:
             return None

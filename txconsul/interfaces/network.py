@@ -57,7 +57,7 @@ class INetwork(Interface):
 
     def datagrams(description, receiver):
         """
-        Send and receive datagrams.
+        Open a port that sends and receives datagrams.
 
         @param description: C{udp:PORT:interface=ADDRESS}; port 0 is any free port. Datagrams are sent from this port.
         @param receiver: a L{twisted.internet.protocol.DatagramProtocol}. Its C{datagramReceived(data, (host, port))} is
@@ -89,13 +89,16 @@ class ISinglePortNetwork(INetwork):
 
 class IQueuedDatagramTransport(Interface):
     """
-    Optional, for the C{transport} that L{INetwork.datagrams} gives to its receiver: datagrams travel over connections,
-    and may wait for them. Gossip leaves this time out of network coordinates.
+    A datagram transport that sends datagrams over connections, so that a datagram may have to wait for its connection.
+
+    The C{transport} that L{INetwork.datagrams} gives to its receiver may provide this interface. Gossip then subtracts
+    the waiting time from the round-trip times that it uses for network coordinates.
     """
 
     def queueing_delay(address):
         """
-        Called during C{datagramReceived}, with the sender's C{(host, port)}.
+        Return how long datagrams have waited for the connection to an address. Gossip calls this during
+        C{datagramReceived}, with the sender's C{(host, port)}.
 
         @return: the seconds that this datagram, and the last one sent to that address, have waited in the two agents.
         """
@@ -103,16 +106,20 @@ class IQueuedDatagramTransport(Interface):
 
 class IMemberTransport(Interface):
     """
-    Optional, for the C{transport} that L{INetwork.datagrams} gives to gossip: it finds members by their names, since
-    members in different networks may have the same address. Gossip then sends only with these two methods. A name is
-    C{NODE.DATACENTER} in the WAN pool, and empty if it is not known.
+    A datagram transport that finds gossip members by name, since members in different networks may have the same
+    address.
+
+    The C{transport} that L{INetwork.datagrams} gives to gossip may provide this interface. Gossip then sends only with
+    these two methods. A name is C{NODE.DATACENTER} in the WAN pool, and empty if it is not known.
     """
 
     def write_to_member(name, data, address):
         """Send a datagram, which may get lost. @param address: the member's C{(host, port)}."""
 
     def connect_to_member(name, description, factory):
-        """Like L{INetwork.connect}."""
+        """
+        Open one connection to the member with this name. The other arguments and the result are L{INetwork.connect}'s.
+        """
 
 
 class IServerNetwork(INetwork):
@@ -122,7 +129,10 @@ class IServerNetwork(INetwork):
     """
 
     def connect_to_server(node, datacenter, alpn, factory):
-        """Like L{INetwork.connect}. The protocol is connected when the server's certificate is verified."""
+        """
+        Open a TLS connection to a server, by its node name and datacenter. As with L{INetwork.connect}, the result
+        fires with the protocol, which is connected when the server's certificate is verified.
+        """
 
 
 class ITransportProvider(Interface):
@@ -172,10 +182,10 @@ class ICaller(Interface):
 
     def call(method, request, context):
         """
-        Send a request.
+        Call a method, and return its response.
 
-        @param method: an endpoint's name, such as C{KVS.Get}.
-        @param request: the record type that the endpoint declares.
+        @param method: the method's name, such as C{KVS.Get}.
+        @param request: a record of the type that the method declares.
         @param context: a L{txconsul.records.query.Context}.
         @return: the response, or a Deferred of it. It raises, or fails with, only classes of L{txconsul.errors}.
         """

@@ -1,9 +1,9 @@
 """
-The default network: its own listeners for TCP and unix sockets, its own TCP connections to IP addresses, and Twisted's
-endpoints for everything else.
+The default network. It implements listeners for TCP and unix sockets, and TCP connections to IP addresses, directly on
+sockets. For everything else it uses Twisted's endpoints.
 
-Each of its own connections is a L{Stream}, with one recv and at most one send in a turn. Protocols are ordinary
-L{IProtocol}s, and run unchanged on L{ReactorNetwork}.
+The transport of each direct connection is a L{Stream}, which makes one C{recv} and at most one C{send} in a turn of the
+reactor. Protocols are ordinary L{IProtocol}s, and run unchanged on L{ReactorNetwork}.
 """
 
 from __future__ import annotations
@@ -91,7 +91,10 @@ class DirectPort:
         return succeed(None)
 
     def connectionLost(self, reason: Failure | None) -> None:
-        """Called by the reactor when it stops; see L{stopListening}."""
+        """
+        Close the listening socket, remove the file of a unix socket, and stop the factory. Both L{stopListening} and a
+        reactor that stops call this.
+        """
         if not self._open:
             return
         self._open = False
@@ -136,6 +139,9 @@ class DirectPort:
                 return
 
     def _start_connection(self, connected: socket.socket, name: SocketName) -> None:
+        """
+        Set the options of an accepted socket, and connect it to a new protocol. Close it if the factory refuses it.
+        """
         try:
             connected.setblocking(False)
             if self._tcp:
@@ -155,6 +161,9 @@ class DirectPort:
             Stream(connected, name, self._reactor, self._poller).start(protocol)
 
     def _pause(self, error: OSError) -> None:
+        """
+        Stop accepting connections for L{ACCEPT_PAUSE_SECONDS}, because the process or the system is out of resources.
+        """
         _log.error("accepting no connections for {seconds} s: {error}", seconds=ACCEPT_PAUSE_SECONDS, error=error)
         if isinstance(self._factory, LimitedFactory):
             self._factory.limit.count_failure(f"accept: {error.strerror}")
@@ -162,6 +171,7 @@ class DirectPort:
         self._resume = self._reactor.callLater(ACCEPT_PAUSE_SECONDS, self._resume_accepting)
 
     def _resume_accepting(self) -> None:
+        """Let the reactor watch the listening socket. If the kernel refuses that, try again after a pause."""
         self._resume = None
         try:
             self._reactor.addReader(self)
@@ -170,6 +180,7 @@ class DirectPort:
 
 
 def _required_argument(name: str, positional: list[str], named: dict[str, str]) -> str:
+    """Return an argument of an endpoint string, which is given by name or as the first positional argument."""
     value = named.get(name) or (positional[0] if positional else "")
     if not value:
         raise ValueError(f"an endpoint description without {name}")
@@ -179,12 +190,13 @@ def _required_argument(name: str, positional: list[str], named: dict[str, str]) 
 @implementer(INetwork)
 class DirectNetwork:
     """
-    An L{INetwork} for C{tcp:}, C{tcp6:}, C{unix:} and C{systemd:} of its own, and for every other description that
-    Twisted knows.
+    An L{INetwork} that handles the endpoint strings C{tcp:}, C{tcp6:}, C{unix:} and C{systemd:} itself, and passes all
+    others to Twisted's endpoints.
 
     @param reactor: an L{IReactor} whose C{seconds()} is monotonic.
     @param poller: serves the connections of all ports. By default each port has one of its own.
-    @param early: sockets that listen already, by the descriptions with which they will be asked for.
+    @param early: sockets that are listening already, by endpoint string. L{listen} uses one of them instead of opening
+        a new socket.
     """
 
     def __init__(
@@ -199,6 +211,7 @@ class DirectNetwork:
         self._has_endpoints = _ENDPOINTS in sys.modules
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
+        """Listen on a server endpoint string, and return a Deferred of the port; see L{INetwork.listen}."""
         early = self._early.pop(description, None)
         if early is not None:
             return succeed(self._start_port(early, factory))
@@ -212,6 +225,12 @@ class DirectNetwork:
         return self._others.listen(description, factory)
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
+        """
+        Connect to a client endpoint string, and return a Deferred of the protocol; see L{INetwork.connect}.
+
+        An IP address is connected to directly, and a host name is resolved first. Other kinds of endpoints go to
+        Twisted.
+        """
         destination = parse_destination(description)
         if destination is None:
             if (target := parse_tcp(description)) is not None and target.is_name:
@@ -222,7 +241,10 @@ class DirectNetwork:
         return attempt.connected
 
     def _connect_by_endpoint(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
-        """Connect with Twisted's endpoints. A thread loads them, so that no turn waits for the disk."""
+        """
+        Connect with Twisted's endpoints. The first time, a thread imports their module, so that the reactor does not
+        wait for the disk.
+        """
         if self._has_endpoints:
             return self._others.connect(description, factory)
 
@@ -245,6 +267,7 @@ class DirectNetwork:
     def _listen_tcp(
         self, kind: str, positional: list[str], named: dict[str, str], factory: IProtocolFactory
     ) -> DirectPort:
+        """Open a TCP port from the parsed arguments of a C{tcp:} or C{tcp6:} endpoint string."""
         port = int(_required_argument("port", positional, named))
         interface = named.get("interface", "::" if kind == "tcp6" else "")
         try:
@@ -254,6 +277,9 @@ class DirectNetwork:
         return self._start_port(listener, factory)
 
     def _listen_unix(self, positional: list[str], named: dict[str, str], factory: IProtocolFactory) -> DirectPort:
+        """
+        Open a unix socket from the parsed arguments of a C{unix:} endpoint string. An existing socket file is replaced.
+        """
         path = _required_argument("address", positional, named)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:

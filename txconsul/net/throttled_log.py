@@ -53,7 +53,8 @@ class ThrottledLog:
 
     def emit(self, level: Any, subject: object, text: str, /, **values: object) -> bool:
         """
-        Log a line, unless there were too many.
+        Log a line, unless its subject was already logged in this interval, or the interval has had too many lines of
+        this kind. The next line that is logged says how many were left out.
 
         @param subject: what the line is about, such as a host; None if repeated lines are of interest.
         @param text: the format. It must be a constant, since it identifies the kind.

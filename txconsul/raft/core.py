@@ -59,7 +59,7 @@ class RaftCore(Elections, Follower):
 
     def receive(self, message: Message, sender: str, now: float) -> None:
         """
-        Handle a message.
+        Handle a message from another server, by passing it to the handler for its type.
 
         @param sender: the id of the server that sent it.
         """
@@ -111,11 +111,17 @@ class RaftCore(Elections, Follower):
             self._election_timeout(now)
 
     def _blocks_reads(self, leadership: Leadership, now: float) -> bool:
-        """Whether full disks keep this leader from serving reads for too long. One with a shorter log may do better."""
+        """
+        Return whether this leader should step down, because full disks have for too long kept it from committing the
+        entry that reads wait for. A leader with a shorter log may do better.
+        """
         return now >= leadership.space.give_up_at and self.log.commit < leadership.reads_from
 
     def _leave_slow_disk(self, leadership: Leadership, now: float) -> None:
-        """Append a probe or hand over, if the leader's disk calls for that (L{txconsul.raft.slow_disk})."""
+        """
+        React to a leader's disk that seems stalled or full: append an entry that tests the disk, or transfer the
+        leadership to another server. L{txconsul.raft.slow_disk} decides which, if either.
+        """
         action = leadership.check_disk(now)
         if action is DiskAction.APPEND_PROBE:
             self._append_own(EntryType.BARRIER, PROBE, NO_TIME)
@@ -123,14 +129,17 @@ class RaftCore(Elections, Follower):
             self._emit(DiskStalled(self.transfer_leadership(None, now)))
 
     def next_deadline(self) -> float | None:
-        """The earliest time at which L{wake} has work, in seconds, or None."""
+        """Return the time at which the driver must call L{wake} next, or None if no timeout is running."""
         if self.role is Role.STOPPED:
             return None
         deadline = self._election_at if self._leadership is None else self._leadership.next_deadline()
         return deadline if deadline < float("inf") else None
 
     def take_output(self) -> list[Output]:
-        """Return the outputs since the last call. The driver carries them out in this order."""
+        """
+        Return the outputs since the last call, such as messages to send and entries to store. The driver carries them
+        out in this order. A leader first adds the messages that are due for its followers.
+        """
         if self._leadership is not None:
             if self._leadership.space.refusals or self._leadership.disk.is_waiting:
                 self._leave_slow_disk(self._leadership, self._now)
@@ -155,7 +164,7 @@ class RaftCore(Elections, Follower):
         self, commands: Iterable[bytes], now: float, *, extensions: bytes | None = None, appended_at: bytes = NO_TIME
     ) -> int:
         """
-        Append commands to the leader's log, at least one.
+        Append one or more commands to the leader's log.
 
         @return: the index of the first entry. L{Commit} reports when entries are committed.
         @raise NoLeader: this server is not the leader, or is transferring its leadership. Nothing was appended.
@@ -187,7 +196,7 @@ class RaftCore(Elections, Follower):
         """
         Request a linearizable read, without an entry in the log (Raft 8).
 
-        @return: a ticket; L{ReadReady} or L{ReadFailed} refers to it.
+        @return: a number that identifies this read in the later output L{ReadReady} or L{ReadFailed}.
         @raise NoLeader: this server is not the leader.
         """
         leadership = self._leadership
@@ -204,16 +213,18 @@ class RaftCore(Elections, Follower):
 
     def lease_valid(self, now: float) -> bool:
         """
-        Whether this server leads, knows what is committed, and no other server can have been elected by now.
-        Then the state up to its commit index is the newest (Raft dissertation 6.4.1).
+        Return whether this server holds the leader's lease: it leads, it knows what is committed, and no other server
+        can have been elected by now. Its state up to the commit index is then the newest (Raft dissertation 6.4.1).
         """
         leadership = self._leadership
         return leadership is not None and self.log.commit >= leadership.reads_from and leadership.lease_valid(now)
 
     def can_confirm_reads(self, now: float) -> bool:
         """
-        Whether this server leads, knows what is committed, and has a majority that replies. Unlike a lease, this also
-        holds after a failed transfer of the leadership. Each read then waits for a round of heartbeats.
+        Return whether this server leads, knows what is committed, and has recently heard from a majority.
+
+        Unlike L{lease_valid}, this is also true after a failed leadership transfer. Each read must then wait for a
+        round of heartbeats.
         """
         leadership = self._leadership
         return leadership is not None and self.log.commit >= leadership.reads_from and now < leadership.lease_until
@@ -223,7 +234,10 @@ class RaftCore(Elections, Follower):
         return set() if self._leadership is None else self._leadership.responding(now)
 
     def follower_delays(self, now: float) -> list[float]:
-        """Seconds that this leader waits for each voting follower; the pause between heartbeats does not count."""
+        """
+        Return, for each voting follower, the seconds that this leader waits for its replies. The pause between
+        heartbeats does not count.
+        """
         progress = [] if self._leadership is None else self._leadership.progress.values()
         return [follower.delay(now) for follower in progress if self.members.is_voter(follower.id)]
 
@@ -234,9 +248,12 @@ class RaftCore(Elections, Follower):
 
     def has_caught_up(self) -> bool:
         """
-        Whether this server has committed an entry of this term, and everything that was committed at the leader's first
-        message of this term. Before its first commit the leader itself may not know what is committed (Raft 8). Until
-        then, a restarted server may lack entries that it had applied before the restart.
+        Return whether this server's commit index has caught up with the leader's. Until then, a restarted server may
+        lack entries that it had applied before the restart.
+
+        The server must have committed everything that was committed at the leader's first message of this term. It must
+        also have committed an entry of this term, because before that the leader itself may not know what is committed
+        (Raft 8).
         """
         goal, log = self._catch_up_to, self.log
         return goal is not None and log.commit >= goal and log.term(log.commit) == self.term
@@ -245,7 +262,8 @@ class RaftCore(Elections, Follower):
 
     def bootstrap(self, configuration: Configuration, now: float) -> None:
         """
-        Start a new group. Each of its servers may do this, all with the same configuration.
+        Start a new Raft group, by writing its list of servers as the first log entry. Each of the servers may do this,
+        all with the same configuration.
 
         @raise RequestRefused: this server already has a log, a vote or a later term than the first, or the
             configuration is invalid.
@@ -286,7 +304,11 @@ class RaftCore(Elections, Follower):
         return self._reconfigure(lambda latest: changes.without(latest, id), now)
 
     def _reconfigure(self, change: Callable[[Configuration], Configuration], now: float) -> int:
-        """Append a changed configuration if the previous one and an entry of this term are committed."""
+        """
+        Append a membership change to the log, and return its index. The errors are those of L{add_voter}.
+
+        @param change: gets the latest configuration (the list of servers), and returns the new one.
+        """
         leadership = self._require_leadership()
         if self._change_under_way(leadership):
             raise Unavailable("another configuration change is not committed yet")
@@ -301,14 +323,17 @@ class RaftCore(Elections, Follower):
 
     def _change_under_way(self, leadership: Leadership) -> bool:
         """
-        Whether a membership change must wait. Only one change may be uncommitted. Before the term's first commit, an
-        earlier leader's change may still be in some server's log (Ongaro's correction of single-server changes, 2015).
+        Return whether a membership change must wait, because only one change may be uncommitted at a time.
+
+        It must also wait for the first commit of this term. Until then, an earlier leader's change may still be in some
+        server's log (Ongaro's correction of single-server changes, 2015).
         """
         return self.members.changing or self.log.commit < leadership.term_start
 
     def configuration_at(self, index: int) -> tuple[int, Configuration]:
         """
-        The index of the configuration entry in effect at C{index} and its configuration, for a snapshot up to C{index}.
+        Return the configuration that is in effect at C{index}, as C{(index of its entry, configuration)}. A snapshot up
+        to C{index} stores both.
         """
         return self.members.at(index)
 
@@ -334,8 +359,8 @@ class RaftCore(Elections, Follower):
 
     def restored(self, now: float) -> None:
         """
-        The user's snapshot is stored and loaded into the state machine. The log continues after it. Uncommitted entries
-        are dropped (L{Dropped}).
+        Continue the log after a user's snapshot, which the driver has stored and loaded into the state machine.
+        Uncommitted entries are dropped (L{Dropped}).
 
         For the group, the snapshot is like one more entry of this leader's term: it is permanent when the entry after
         it is committed. If this server loses its leadership before that, the next leader's log may lack it; then this
@@ -356,7 +381,7 @@ class RaftCore(Elections, Follower):
 
     def restore_failed(self, now: float) -> None:
         """
-        The user's snapshot was damaged or could not be stored. The old state remains, and proposals are accepted again.
+        Accept proposals again, because a user's snapshot was damaged or could not be stored. The old state remains.
         """
         self._now = now
         self._restoring = None
@@ -371,8 +396,8 @@ class RaftCore(Elections, Follower):
         for at most C{Timing.election}, proposals are refused. L{RoleChanged} reports success, L{TransferFailed}
         failure.
 
-        @param to: its id, or None for the voter whose log is closest to this one's.
-        @return: its id.
+        @param to: the ID of the new leader, or None for the voter whose log is closest to this server's.
+        @return: the ID of the chosen voter.
         @raise NoLeader: this server is not the leader, or is already transferring its leadership.
         @raise RequestRefused: C{to} is not another voter, or there is none.
         """
@@ -393,18 +418,28 @@ class RaftCore(Elections, Follower):
         self._set_leader("", "")
 
     def _no_leader_error(self) -> NoLeader:
+        """Return the error for a refused proposal. If this server leads, the text says what it is busy with."""
         if self._leadership is None:
             return NoLeader()
         reason = "restore" if self._leadership.restoring else "leadership transfer"
         return NoLeader(f"{NoLeader.text}: {reason} in progress")  # other agents repeat a call after this text
 
     def _require_leadership(self) -> Leadership:
+        """
+        Return this server's state as a leader. Raise L{NoLeader} if it does not lead, or accepts no proposals now.
+        """
         leadership = self._leadership
         if leadership is None or not leadership.accepting:
             raise self._no_leader_error()
         return leadership
 
     def _require_space(self) -> Leadership:
+        """
+        Return this server's state as a leader, if there is disk space for new entries.
+
+        @raise DiskFull: too many servers have a full disk.
+        @raise NoLeader: this server accepts no proposals, or its own disk has refused entries.
+        """
         leadership = self._require_leadership()
         if leadership.space.is_lacking:
             raise DiskFull
@@ -416,7 +451,8 @@ class RaftCore(Elections, Follower):
 
     def persisted(self, index: int, term: int, now: float) -> None:
         """
-        The log is durable up to an entry.
+        Record that the log is synced to disk up to the entry at C{index}, and commit the entries that have waited for
+        that.
 
         @param term: the entry's term, as in its L{Persist}. If the entry has been truncated since, the terms differ and
             the report is ignored.
@@ -433,13 +469,16 @@ class RaftCore(Elections, Follower):
 
     def persist_failed(self, index: int, now: float) -> None:
         """
-        Writing to the disk failed: the log store dropped everything after C{index}, the newest durable entry. The
-        driver calls this once for all outstanding L{Persist}s.
+        Handle a failed write to the disk. The log store has dropped everything after C{index}, the newest durable
+        entry. The driver calls this once for all outstanding L{Persist}s.
 
         A follower drops the entries too, as it has never confirmed them. A leader may have sent them, so it must not
         put others at their indexes (Raft 5.3, log matching). It keeps them in memory, and retries until they are stored
-        or its leadership ends. A single server has sent nothing, and drops them (L{Dropped}); unless it is single only
-        by an uncommitted change, which it has sent to the removed servers, or the first entry of its term is missing.
+        or its leadership ends.
+
+        A leader without followers has sent nothing, so it drops the entries (L{Dropped}). There are two exceptions: the
+        change that removed its followers is uncommitted, and was sent to them; or the first entry of its term is
+        uncommitted.
         """
         self._now = now
         index = max(index, self.log.durable)
@@ -457,7 +496,7 @@ class RaftCore(Elections, Follower):
             self._emit(Dropped(index))
 
     def compacted(self, index: int, term: int) -> None:
-        """A snapshot replaces the entries up to this one; the log store may delete them."""
+        """Record that a snapshot replaces the entries up to C{index}, so that the log store may delete them."""
         self.log.compacted(index, term)
         self.members.compacted(index)
 
@@ -470,13 +509,20 @@ class RaftCore(Elections, Follower):
         self._wait_for_snapshot(to, now, now + self._timing.snapshot / 2)
 
     def _wait_for_snapshot(self, to: str, now: float, until: float) -> None:
+        """
+        Set the deadline for the follower C{to} to install its snapshot. After that, the leader checks again what the
+        follower needs.
+        """
         self._now = now
         progress = self._progress(to)
         if progress is not None and self._leadership is not None:
             self._leadership.set_snapshot_deadline(progress, until)
 
     def unreachable(self, to: str, now: float) -> None:
-        """The connection to a server was lost or could not be made. Unanswered messages may not have arrived."""
+        """
+        Record that the connection to a server was lost or could not be made. Messages without a reply may not have
+        arrived, so a leader tries again after C{Timing.retry}.
+        """
         self._now = now
         progress = self._progress(to)
         if progress is not None and self._leadership is not None:
@@ -489,8 +535,11 @@ class RaftCore(Elections, Follower):
 
     def _on_append_reply(self, message: AppendEntriesReply, sender: str, now: float) -> None:
         """
-        Handle a follower's reply (Raft 5.3). A reply that neither accepts nor refuses belongs to an old request, or to
-        a follower that is installing a snapshot. It confirms nothing, not even contact.
+        Handle a follower's reply to C{AppendEntries}: update its progress, and commit what a majority now has (Raft
+        5.3).
+
+        A reply that neither accepts nor refuses the entries belongs to an old request, or comes from a follower that is
+        installing a snapshot. Such a reply does not even count as contact with the follower.
         """
         progress = self._progress(sender)
         leadership = self._leadership
@@ -508,7 +557,9 @@ class RaftCore(Elections, Follower):
             leadership.declined(progress, message, now)
 
     def _on_snapshot_reply(self, message: InstallSnapshotReply, sender: str, now: float) -> None:
-        """A follower has installed a snapshot, or failed to (Raft 7)."""
+        """
+        Handle a follower's reply to a snapshot: update its progress, or plan another attempt if it failed (Raft 7).
+        """
         progress = self._progress(sender)
         leadership = self._leadership
         if progress is None or leadership is None:

@@ -29,11 +29,19 @@ class Elections(ServerState):
     # ---- candidates ----
 
     def _may_campaign(self) -> bool:
-        """Whether this server is a voter and is not replacing its state (Raft dissertation 4.2.2)."""
+        """
+        Return whether this server may start an election. It must be a voter, and must not be replacing its state with a
+        snapshot (Raft dissertation 4.2.2).
+        """
         return self.members.may_stand(self.id) and not self._is_replaced
 
     def _election_timeout(self, now: float) -> None:
-        """The leader was silent for too long (Raft 5.2)."""
+        """
+        Start an election, because no leader was heard from before the election timeout (Raft 5.2).
+
+        The election begins with pre-votes, unless they are turned off or this server is the only voter. A server that
+        may not be a candidate stays a follower, and only restarts its timeout.
+        """
         self._set_leader("", "")
         if not self._may_campaign():
             self._end_role(Role.FOLLOWER)
@@ -46,7 +54,12 @@ class Elections(ServerState):
                 self._request_pre_votes(now)
 
     def _start_campaign(self, term: int, pre: bool, now: float) -> Campaign:
-        """Start another attempt with this server's own vote and a new deadline."""
+        """
+        Become a candidate, count this server's own vote, and restart the election timeout.
+
+        @param pre: whether the campaign collects pre-votes instead of real votes.
+        @return: the new campaign, which counts the votes of this attempt.
+        """
         self._change_role(Role.CANDIDATE)
         number = self._rounds.start(now, self._timing.heartbeat)
         self._campaign = Campaign(term, pre=pre, voters=self.members.voters, round=number)
@@ -82,7 +95,12 @@ class Elections(ServerState):
             self._become_leader(now)
 
     def _on_vote(self, message: VoteReply | PreVoteReply, sender: str, now: float) -> None:
-        """Count a vote. With a majority of pre-votes start the election, with a majority of votes become leader."""
+        """
+        Handle the reply to a request for a vote or pre-vote.
+
+        A majority of pre-votes starts the real election, and a majority of votes makes this server the leader. A reply
+        with a newer term makes it a follower.
+        """
         campaign = self._campaign
         if campaign is None or sender not in self.members:
             return
@@ -99,15 +117,18 @@ class Elections(ServerState):
             self._electing_until = now  # another server may win instead
 
     def _is_current_vote(self, campaign: Campaign, message: VoteReply | PreVoteReply) -> bool:
-        """Whether a vote counts: it must have the same kind, attempt and term."""
+        """
+        Return whether a reply grants a vote in the running campaign. The reply must be of the campaign's kind (pre-vote
+        or vote), and have its round and term.
+        """
         if isinstance(message, PreVoteReply) is not campaign.pre or message.round != campaign.round:
             return False
         return message.granted and message.term == campaign.term
 
     def _on_timeout_now(self, message: TimeoutNow, sender: str, now: float) -> None:
         """
-        The leader transfers its leadership: start an election without delay and without pre-votes (Raft dissertation
-        3.10).
+        Start an election at once and without pre-votes, because the leader is transferring its leadership to this
+        server (Raft dissertation 3.10). The message is ignored unless it comes from the current leader.
         """
         if message.term not in (0, self.term):
             return
@@ -130,7 +151,10 @@ class Elections(ServerState):
         self._emit(Send(sender, VoteReply(self.term, granted, message.round)))
 
     def _on_pre_vote_request(self, message: RequestPreVote, sender: str, now: float) -> None:
-        """Handle a pre-vote request: like a vote request, but term and vote do not change (Raft dissertation 9.6)."""
+        """
+        Tell a candidate whether this server would vote for it. Unlike a real vote, this changes neither the term nor
+        the stored vote (Raft dissertation 9.6).
+        """
         considered = self._considers(sender, message, now) and message.term >= self.term
         granted = (
             considered
@@ -143,9 +167,11 @@ class Elections(ServerState):
 
     def _supports_another(self, sender: str, message: RequestPreVote, now: float) -> bool:
         """
-        Whether another candidate, possibly this server, is in an election now; one more candidate would only split the
-        votes. If two servers request pre-votes at once, the one with the longer log continues, and with equal logs the
-        one with the greater id.
+        Return whether this server supports a candidate other than C{sender}, possibly itself, in an election that is
+        running now. One more candidate would only split the votes.
+
+        If two servers request pre-votes at once, the one with the more up-to-date log continues. With equal logs, the
+        one with the greater ID does.
         """
         if now >= self._electing_until:
             return False
@@ -156,8 +182,12 @@ class Elections(ServerState):
 
     def _considers(self, sender: str, message: RequestVote | RequestPreVote, now: float) -> bool:
         """
-        Whether a vote request is considered at all. While the leader is alive, only its chosen successor is considered
-        (Raft dissertation 4.2.3). Servers outside the group are not.
+        Return whether this server considers a request for a vote or pre-vote at all.
+
+        While it hears from a leader, it considers only that leader and the target of a leadership transfer, so that no
+        other server can depose a working leader (Raft dissertation 4.2.3). Just after a restart it also abstains,
+        because a leader's lease may still hold. A server outside the group is considered only if L{_may_be_voted_for}
+        allows it.
         """
         if sender not in self.members and not self._may_be_voted_for(sender, message):
             return False
@@ -167,23 +197,30 @@ class Elections(ServerState):
 
     def _may_be_voted_for(self, sender: str, message: RequestVote | RequestPreVote) -> bool:
         """
-        Whether C{sender} may receive this server's vote. It may if it is a voter; if it was one before an uncommitted
-        change, which only it may be able to commit; or if this server has no configuration yet (hashicorp/raft).
+        Return whether C{sender} is eligible for this server's vote. It is eligible if it is a voter; if it was a voter
+        before an uncommitted membership change, which it alone may be able to commit; or if this server has no
+        configuration yet (as in hashicorp/raft).
 
-        It also may if its log is longer: the longer log may contain the change that made it a voter, and without this
-        vote there might be no leader (Raft dissertation 4.1: a server does not consult its own configuration when it
-        votes).
+        The sender is also eligible if its log is more up-to-date. That log may contain the change that made it a voter,
+        and without this vote there might be no leader (Raft dissertation 4.1: a server does not consult its own
+        configuration when it votes).
         """
         if self.members.is_empty() or self.members.may_stand(sender):
             return True
         return (message.last_log_term, message.last_log_index) > (self.log.last_term, self.log.last)
 
     def _candidate_is_ahead(self, index: int, term: int) -> bool:
-        """Whether a log that ends there has everything that this server has committed (Raft 5.4.1)."""
+        """
+        Return whether a candidate's log, whose last entry has this index and term, is at least as up-to-date as this
+        server's log (Raft 5.4.1).
+        """
         return (term, index) >= (self.log.last_term, self.log.last)
 
     def _grants_vote(self, message: RequestVote, sender: str) -> bool:
-        """One vote per term, first come, first served, and only for a log that is complete (Raft 5.2, 5.4.1)."""
+        """
+        Return whether to vote for C{sender}. A server has one vote in each term, and gives it to the first eligible
+        candidate whose log is at least as up-to-date as its own (Raft 5.2, 5.4.1).
+        """
         if not self._may_be_voted_for(sender, message):
             return False
         if self.vote:
@@ -191,7 +228,12 @@ class Elections(ServerState):
         return self._candidate_is_ahead(message.last_log_index, message.last_log_term)
 
     def _cast_vote(self, candidate: str, now: float) -> None:
-        """Store the vote before sending it; otherwise a restart could lead to a second vote (Raft 5.2, figure 2)."""
+        """
+        Record a vote for C{candidate}, and restart the election timeout.
+
+        The vote is stored before the reply is sent. Otherwise a restart could lead to a second vote in the same term
+        (Raft 5.2, figure 2).
+        """
         if self.vote != candidate:
             self.vote = candidate
             self._persist_state()

@@ -130,7 +130,9 @@ class Forwarder:
         on_old_response: Callable[[RoutableServer], object] = lambda server: None,
     ) -> None:
         """
-        @param peer_of: converts a server of the router for C{calls}.
+        Create a forwarder that chooses servers with C{router}, and sends its calls through C{calls}.
+
+        @param peer_of: converts one of the router's servers to the L{Peer} that C{calls} takes.
         @param leader_address: returns the address of the leader's Raft; empty if there is no leader.
         @param snapshots: without it, snapshots can be saved and restored at the leader only.
         @param call_by_grpc: for the methods that Consul's servers offer only by gRPC; see
@@ -139,7 +141,7 @@ class Forwarder:
         @param do_long: runs long work in steps, as L{txconsul.scheduling.time_slices.TimeSlicer.result};
             without it, long replies are decoded at once.
         @param count_rows: see L{ResultCache}.
-        @param on_plain_call: gets each call of L{send} that is no blocking query.
+        @param on_plain_call: is called with the Deferred and the server of each call that is not a blocking query.
         @param on_old_response: gets a server that knows a leader, but whose response is older than L{OLD_SECONDS}.
         """
         self._calls = calls
@@ -172,8 +174,11 @@ class Forwarder:
 
     def send(self, where: NextHop, method: str, request: Any, context: Context) -> Deferred[Any]:
         """
-        See L{RequestForwarder<txconsul.door.door_context.RequestForwarder>}. A request that came by RPC is forwarded
-        unchanged if the server can read it, and its reply is returned as an L{RawReply}.
+        Choose a server for a request, send the request to it, and return a Deferred of the response.
+
+        A request for another datacenter tries that datacenter's other servers if the first fails, and may wait until
+        one is reachable. A request that came by RPC is forwarded unchanged if the server can read it, and its reply is
+        returned as a L{RawReply}.
         """
         router = self._router
         try:
@@ -205,7 +210,7 @@ class Forwarder:
         return response
 
     def resume_waiting(self) -> Steps[None]:
-        """A server of another datacenter has become available or was given up: go on with the requests that wait."""
+        """Continue the requests that wait for another datacenter, after the state of its servers changed."""
         for remote_request in [*self._waiting]:
             remote_request.resume()
             yield
@@ -213,7 +218,9 @@ class Forwarder:
     def _try_others(
         self, failure: Failure, server: RoutableServer, method: str, request: Any, context: Context, started: float
     ) -> object:
-        """The first server of another datacenter has failed, or is silent."""
+        """
+        Continue a request at the other servers of a remote datacenter, after the first has failed or stayed silent.
+        """
         if not isinstance(failure.value, errors.TxconsulError | CallStalled):
             return failure
         remote_request = self._remote_request(method, request, context, started)
@@ -221,6 +228,11 @@ class Forwarder:
         return remote_request.response
 
     def _remote_request(self, method: str, request: Any, context: Context, started: float) -> RemoteRequest:
+        """
+        Return a L{RemoteRequest}, which tries the servers of another datacenter in turn.
+
+        @param started: when the request began. A repeated blocking query waits only for the rest of its time.
+        """
         options = getattr(request, "options", None)
         blocks = options is not None and options.min_query_index > 0
 
@@ -242,9 +254,11 @@ class Forwarder:
 
     def _may_wait(self, method: str, request: Any, context: Context) -> bool:
         """
-        Return whether a request waits for the suspected servers of another datacenter. It does not if there is another
-        way: a client agent can use a server that reaches them, and C{down_policy} can use a cached token.
-        Neither does the anonymous token, which C{/readyz} of client agents needs.
+        Return whether a request should wait for another datacenter whose servers are all suspected to be down.
+
+        It does not wait if there is another way: a client agent can use a server that reaches the datacenter, and the
+        lookup of a token can use the cached token, by C{down_policy}. The lookup of the anonymous token does not wait
+        either, because C{/readyz} of client agents needs it.
         """
         if self.is_stopping or (isinstance(context, FromAgent) and request.datacenter in self._router.cut_off):
             return False
@@ -256,8 +270,10 @@ class Forwarder:
         self, failure: Failure, tried: set[str], method: str, request: Any, context: Context, started: float
     ) -> object:
         """
-        Continue a blocking query at the next server, if its own has no path. Other requests fail, so that their clients
-        learn at once that a datacenter is down.
+        Continue a blocking query at another local server, if the server that got it has no path to its destination.
+        Other requests fail instead, so that their clients learn at once that a datacenter is down.
+
+        @param tried: the names of the servers that have had the query.
         """
         server = self._router.alternatives.get(self._destination(method, request))
         if server is None or server.name in tried:
@@ -270,7 +286,7 @@ class Forwarder:
     def _continue_at(
         self, server: RoutableServer, method: str, request: Any, context: Context, started: float
     ) -> Deferred[Any]:
-        """Send a blocking query with the rest of its wait."""
+        """Send a blocking query to another server, with the wait time that is left since C{started}."""
         wait = bounded_seconds(request.options.max_query_time, self._default_query_time, self._max_query_time)
         left = max(1, round((started + wait - self._router.seconds()) * SECOND))
         shorter = replace(request, options=replace(request.options, max_query_time=left))
@@ -282,7 +298,13 @@ class Forwarder:
         return CallDestination(request.datacenter[:_NAME_LENGTH_MAX])
 
     def _send_to(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[Any]:
-        """Make one attempt. For a server of another datacenter, it may fail with L{CallStalled}."""
+        """
+        Encode a request, send it to one server, and return a Deferred of the decoded response.
+
+        Snapshots use a connection of their own, and Consul's servers offer some methods only by gRPC. Everything else
+        is an RPC call: in txconsul's own encoding if the server supports it (C{framed}), and otherwise in Consul's. A
+        call to a silent server of another datacenter may fail with L{CallStalled}.
+        """
         if self._last is None or self._last[0] is not server:
             self._last = server, self._peer_of(server)
         peer, framed = self._last[1], FEATURE in server.flags
@@ -325,8 +347,12 @@ class Forwarder:
         self, failure: Failure, server: RoutableServer, decode: Callable[..., object], arguments: tuple[Any, ...]
     ) -> object:
         """
-        Handle the error of a call. If a server of this datacenter is silent, a write goes on waiting. A read fails, so
-        that the door repeats it: only the door knows whether this server has become the leader.
+        Handle the error of an RPC call, especially L{CallStalled}, which means that the server is silent but may still
+        respond.
+
+        If that server is in this datacenter, a write goes on waiting. A read fails, so that the door repeats it: only
+        the door knows whether this server has become the leader. For another datacenter, the caller gets the
+        L{CallStalled}, and can try another server.
         """
         error, method, request = failure.value, arguments[0].name, arguments[1]
         if not isinstance(error, CallStalled):
@@ -344,8 +370,12 @@ class Forwarder:
         self, server: RoutableServer, method: str, request: Record, start: Callable[[], Deferred[Any]]
     ) -> Deferred[Any]:
         """
-        Run an operation that has a connection of its own. A server of another datacenter is pinged meanwhile. A write
-        begins only after it has responded, so that another server can get the write if it does not.
+        Run an operation that has a connection of its own, such as a snapshot or a gRPC call.
+
+        A server of another datacenter is pinged meanwhile, to notice if it goes silent. A write begins only after that
+        server has answered a ping, so that another server can still get the write if it does not.
+
+        @param start: begins the operation.
         """
         if server.datacenter == self._router.datacenter:
             return start().addErrback(self._on_failure, server, method, request)
@@ -366,6 +396,7 @@ class Forwarder:
         return ping.addCallbacks(run, _raise_not_sent).addErrback(on_failure)
 
     def _send_by_grpc(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[object]:
+        """Send a request by gRPC, for the methods that Consul's servers do not offer by RPC."""
         assert self._call_by_grpc is not None
         if request.datacenter not in ("", server.datacenter):  # the messages have no field for it
             raise errors.InvalidRequest(
@@ -377,7 +408,12 @@ class Forwarder:
         return self._send_apart(server, method, request, start)
 
     def _transfer_by_grpc(self, failure: Failure, server: RoutableServer, request: Record, context: Context) -> object:
-        """Consul transfers its leadership only by gRPC. txconsul 0.1.0 may look the same, but has only RPC."""
+        """
+        Repeat a leadership transfer by gRPC if the server does not know the RPC method.
+
+        Consul offers the transfer only by gRPC. RPC is tried first because txconsul 0.1.0 may look like Consul, but has
+        only RPC.
+        """
         if self._call_by_grpc is None or not is_unknown_method(failure.value, transfer_leader.name):
             return failure
         return self._send_by_grpc(server, transfer_leader.name, request, context)
@@ -399,7 +435,11 @@ class Forwarder:
         return self._calls.call(peer, row.wire_name, body, self.call_timeout, framed and len(body) <= BODY_BYTES_MAX)
 
     def _decode_reply(self, body: bytes, row: RPCMethod, request: Record, read: PendingRead | None = None) -> object:
-        """Decode a reply. This returns a Deferred if it takes long."""
+        """
+        Decode the reply of an RPC call. A long reply is decoded in time slices, and the result is then a Deferred.
+
+        @param read: set if this agent has cached an earlier result, whose unchanged parts the server may have left out.
+        """
         form = row.reply
         try:
             if read is not None and body[:1] == CHUNKS_MARK:
@@ -412,6 +452,10 @@ class Forwarder:
             raise _unreadable_reply(row, error) from None
 
     def _choose_server(self, where: NextHop, method: str, request: Any) -> RoutableServer:
+        """
+        Return the server for a request: one of this datacenter, one of the request's datacenter, or the leader, as
+        C{where} says. Raise an L{errors.Unavailable} if there is no such server now.
+        """
         router = self._router
         if where is _SERVER:
             if router.alternatives and (alternative := router.alternatives.get(self._destination(method, request))):
@@ -434,13 +478,17 @@ class Forwarder:
         return leader
 
     def _timeout(self, request: Record) -> float:
+        """Return a call's timeout in seconds. For a blocking query, that is its wait plus the hold timeout."""
         options = getattr(request, "options", None)
         if options is None or options.min_query_index <= 0:
             return self.call_timeout
         return blocking_seconds(options, self._default_query_time, self._max_query_time) + self._hold_timeout
 
     def _on_failure(self, failure: Failure, server: RoutableServer, method: str, request: Record) -> Failure:
-        """Return a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""
+        """
+        Return a call's error with the prefix that Consul gives it. If the error shows that the server cannot serve such
+        requests now, later calls prefer another server.
+        """
         error = failure.value
         self._failures.add()
         if isinstance(error, errors.RemoteError):
@@ -473,7 +521,7 @@ class Forwarder:
             )
 
     def _avoid(self, server: RoutableServer, destination: CallDestination, error: Exception) -> None:
-        """Choose another server for a destination to which this one has no path."""
+        """Record that a server cannot pass requests on to a destination, so that another one is chosen."""
         self._router.has_no_path(server, destination)
         if (other := self._router.alternatives.get(destination)) is not None:
             self._log.info(
@@ -497,7 +545,10 @@ def _discard(call: Deferred[Any]) -> None:
 
 
 def _raise_not_sent(failure: Failure) -> Failure:
-    """The ping before an operation has failed, so the operation has not begun."""
+    """
+    Turn the failure of the ping before an operation into L{errors.ServerUnreachable}. That error tells the caller that
+    the operation has not begun, and may be sent to another server.
+    """
     if isinstance(failure.value, CallStalled):
         _discard(failure.value.response)
     elif not isinstance(failure.value, errors.CallLost | errors.CallTimedOut):
@@ -506,7 +557,10 @@ def _raise_not_sent(failure: Failure) -> Failure:
 
 
 def _rewind(failure: Failure, archive: BinaryIO, position: int) -> Failure:
-    """Let another attempt send an archive again, once this one has ended."""
+    """
+    Seek a snapshot's archive back to C{position} after a failed attempt, so that the next attempt can send it again. If
+    the call has only stalled, this waits until it has failed.
+    """
     if isinstance(failure.value, CallStalled):
         failure.value.response.addErrback(_rewind, archive, position)
     elif not archive.closed:
@@ -519,7 +573,7 @@ def _unreadable_reply(row: RPCMethod, error: Exception) -> errors.PeerMisbehaved
 
 
 def _checked(decoding: Steps[object], row: RPCMethod) -> Steps[object]:
-    """The steps that decode a reply, with the error for a malformed one."""
+    """Run the steps that decode a reply, and raise L{errors.PeerMisbehaved} if the reply is malformed."""
     try:
         return (yield from decoding)
     except (BadMessage, RecursionError) as error:  # a record may contain one of its own class

@@ -38,8 +38,10 @@ _log = Logger("txconsul.agent")
 
 class ServersBack:
     """
-    The signal that the servers are back after an outage. It ends the pauses after failed requests, so that these can be
-    long. Agents get it at different times: see L{txconsul.agent.server_contact}.
+    Tells the parts of an agent that the servers are reachable again after an outage.
+
+    This signal ends the pauses after failed requests early, so those pauses can be long without delaying the recovery.
+    Agents get the signal at different times: see L{txconsul.agent.server_contact}.
 
     @ivar on_failure: called with the datacenter of each reported failure.
     """
@@ -59,7 +61,10 @@ class ServersBack:
         self.on_failure(datacenter)
 
     def pause(self, seconds: float, datacenter: str = "") -> Deferred[None]:
-        """Report a failure. The Deferred fires after so many seconds, or earlier with the signal."""
+        """
+        Report a failed request, and return a Deferred that fires when it is time to retry: after C{seconds}, or as soon
+        as L{announce} says that the servers are back.
+        """
 
         def end() -> None:
             del self._pauses[timer]
@@ -76,7 +81,7 @@ class ServersBack:
         return ended
 
     def announce(self) -> None:
-        """Send the signal."""
+        """Announce that the servers are back: call the listeners, and end all pauses."""
         for listener in self._listeners:
             listener()
         for timer in self._pauses:
@@ -108,12 +113,14 @@ def follow(
     datacenter: str = "",
 ) -> Deferred[None]:
     """
-    Call C{update} now, and again each time that it has ended.
+    Repeat a blocking query until it is cancelled: call C{update} now, and again each time that it has ended. The
+    module's docstring has the rules for indexes and pauses.
 
     @param update: sends the query with a minimum index, uses the response, and returns its index. With a job, the
         query's wait time must be shorter than the job's time limit.
     @param backoff: the pauses after errors.
-    @param job: gets the start and the result of each update. None if the errors are shown in another way.
+    @param job: records the start and the result of each update, for the agent's list of background jobs. None if the
+        errors are shown in another way.
     @param failed: called with each error.
     @param warn: called with C{error=TEXT} for the log, unless the update before had the same error.
     @param interval: returns the seconds from a successful update to the next, however often something changes.
@@ -123,6 +130,10 @@ def follow(
     is_cancelled = False
 
     async def repeat() -> None:
+        """
+        Call C{update} until the loop is cancelled. Pause after an error, and after an early response whose index has
+        not changed; C{failures} and C{early} count how many of each came in a row.
+        """
         index = failures = early = 0
         last_error = ""
         while not is_cancelled:
@@ -154,6 +165,10 @@ def follow(
                 await (servers.pause(pause, datacenter) if failures and servers else deferLater(clock, pause))
 
     def report(raised: Exception, last_error: str) -> str:
+        """
+        Pass an update's error to C{job} and C{failed}, and return its text. The error is logged only if its text
+        differs from C{last_error}.
+        """
         error = raised if isinstance(raised, TxconsulError) else TxconsulError(repr(raised))
         if str(error) != last_error:
             if error is not raised:
@@ -167,6 +182,9 @@ def follow(
         return str(error)
 
     def on_end(reason: Failure) -> None:
+        """
+        Handle the exception that has ended the loop. Unless the loop was cancelled, log it and mark the job as failed.
+        """
         if is_cancelled:
             drop_frames(reason)
         else:  # a function other than update has raised
@@ -175,6 +193,7 @@ def follow(
                 job.failed(f"it has ended: {reason.value!r}", lasting=True)
 
     def stop(_: Deferred[None]) -> None:
+        """Cancel the running query or pause, and mark the job as idle."""
         nonlocal is_cancelled
         is_cancelled = True
         running.cancel()

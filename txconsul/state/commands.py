@@ -79,6 +79,9 @@ class LogCommand(msgspec.Struct, frozen=True):
 
 
 def _apply_kv(store: Store, index: int, request: KVSRequest) -> object:
+    """
+    Apply a write to the key-value store. Return whether a conditional operation succeeded, and None for the others.
+    """
     entry, kv = request.dir_ent, store.kv
     match request.op:
         case "set":
@@ -107,6 +110,7 @@ def _apply_tombstone(store: Store, index: int, request: TombstoneRequest) -> Non
 
 
 def _apply_deregister(store: Store, index: int, request: DeregisterRequest) -> None:
+    """Remove a service or a check from the catalog, or the whole node if the request names neither."""
     registrations = store.of_peer(request.peer_name).registrations
     if request.service_id:
         registrations.delete_service(index, request.node, request.service_id)
@@ -117,6 +121,7 @@ def _apply_deregister(store: Store, index: int, request: DeregisterRequest) -> N
 
 
 def _apply_session(store: Store, index: int, request: SessionRequest) -> object:
+    """Create or destroy a session."""
     if request.op == "create":
         return store.sessions.create(index, request.session)
     if request.op != "destroy":
@@ -126,6 +131,7 @@ def _apply_session(store: Store, index: int, request: SessionRequest) -> object:
 
 
 def _apply_prepared_query(store: Store, index: int, request: PreparedQueryRequest) -> None:
+    """Create, update or delete a prepared query."""
     query = request.query or PreparedQuery()
     if request.op == "delete":
         store.prepared_queries.delete(index, query.id)
@@ -136,6 +142,7 @@ def _apply_prepared_query(store: Store, index: int, request: PreparedQueryReques
 
 
 def _apply_autopilot(store: Store, index: int, request: AutopilotSetConfigRequest) -> object:
+    """Store Autopilot's configuration. For a check-and-set, return whether the request's index matched."""
     table = store.tables.autopilot
     present = table.rows.get("")
     if request.cas and (present is None or request.config.modify_index != present.modify_index):
@@ -145,6 +152,7 @@ def _apply_autopilot(store: Store, index: int, request: AutopilotSetConfigReques
 
 
 def _apply_system_metadata(store: Store, index: int, request: SystemMetadataRequest) -> object:
+    """Write or delete an entry of the system metadata, the servers' internal table of keys and values."""
     entry, table = request.entry, store.tables.metadata
     if entry is None or request.op not in ("upsert", "delete"):
         raise InvalidRequest(f"invalid system metadata operation type: {request.op}")
@@ -169,7 +177,12 @@ def _apply_legacy_acl(store: Store, index: int, request: LegacyACL) -> object:
 
 
 def _apply_intention(store: Store, index: int, request: IntentionRequest) -> None:
-    """Change an intention, or delete all intentions in the format from before Consul 1.9, which is only read here."""
+    """
+    Apply a change of an intention, which allows or denies connections between two services.
+
+    Before Consul 1.9, intentions had a table of their own. Of the commands in that old format, only C{delete-all} is
+    supported: it empties the old table, and records that intentions are now config entries.
+    """
     if request.mutation is not None:
         store.intentions.change(index, request.op, request.mutation)
         return
@@ -189,6 +202,7 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
 
 
 def _apply_federation_state(store: Store, index: int, request: FederationStateRequest) -> object:
+    """Write or delete a datacenter's federation state, which lists its mesh gateways."""
     state, table = request.state or FederationState(), store.tables.federation_states
     name = state.datacenter.lower()
     present = table.rows.get(name)
@@ -207,6 +221,10 @@ def _apply_federation_state(store: Store, index: int, request: FederationStateRe
 
 
 def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> object:
+    """
+    Assign manually chosen virtual IPs to a service. The response says whether the service was found, and which other
+    services have lost one of these IPs.
+    """
     service, ips = request.service, request.manual_ips or ()
     if store.virtual_ips.manual(service.service_name.name, service.peer) is None:
         return AssignServiceManualVIPsResponse()
@@ -215,7 +233,7 @@ def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> ob
 
 
 def _peering_command(record: type[R], function: Callable[[Store, int, R], object]) -> LogCommand:
-    """Commands about peerings are protobuf messages."""
+    """Return the L{LogCommand} for a command about peerings. These are encoded with protobuf instead of msgpack."""
     return LogCommand(
         record, function, lambda body: _coder(record).decode(body), lambda command: _coder(record).encode(command)
     )
@@ -228,6 +246,7 @@ def _coder(record: type[Record]) -> Coder[Record]:
 
 
 def _read_coordinates(body: bytes) -> CoordinateBatch:
+    """Decode a batch of network coordinates. Unlike other commands, its body is a bare msgpack list."""
     updates = unpack(body)
     if updates is not None and not isinstance(updates, list):
         raise BadMessage("expected a list of coordinates")
@@ -306,7 +325,7 @@ _TYPE_BYTES = [bytes([value]) for value in range(256)]
 
 def encode_command(type_: int, record: Record, *, ignorable: bool = False) -> bytes:
     """
-    Encode a log entry.
+    Return the data of a Raft log entry: one byte for the command's type, followed by the encoded record.
 
     @param ignorable: whether a server that does not know the command may skip it.
     """
@@ -336,7 +355,7 @@ def decode_command(data: bytes) -> tuple[int, Record | None]:
 
 def apply(store: Store, index: int, type_: int, record: object) -> object:
     """
-    Apply one command completely or not at all.
+    Apply one command to the store. If it is refused, its changes are rolled back.
 
     @return: the command's result, or an L{InvalidRequest} instance if it was refused.
     @raise UnknownCommand: an unknown type.

@@ -1,6 +1,7 @@
 """
-Reads the segments of a log at the start. An incomplete last batch is removed; any other damage stops the server, as
-does a missing or shorter segment.
+Reads the segment files of the Raft log when a server starts. A segment holds batches, and a batch holds the entries of
+one write to the disk. An incomplete last batch is removed. Any other damage stops the server, as does a segment that is
+missing or was cut short.
 
 A batch is written only after the previous one was synced. So damage in the last batch of the last segment may come from
 a crash during its write. It was never reported as durable, so it is removed. Damage before it affects data that was
@@ -57,16 +58,17 @@ _log = Logger("txconsul.storage")
 
 class Newest(NamedTuple):
     """
-    A note beside the segments: which segment is the newest.
+    The content of the file C{newest} beside the segments, called the note. It says which segment is the newest.
 
-    Each segment contains the end of the previous one, so a missing or shorter one is detected. Nothing follows the
-    newest segment. Without this note, its loss would only look like a shorter log, and acknowledged writes would be
-    lost without an error.
+    Each segment's header says where the previous segment ends, so an older segment that is missing or cut short is
+    detected. But nothing follows the newest segment. Without the note, its loss would only look like a shorter log, and
+    acknowledged writes would be lost without an error.
 
     The note is written after its segment is durable. So after a crash there may be a newer segment than the noted one,
     but the noted one exists. Logs of earlier releases have no note.
 
-    @ivar size: the minimum size of the file in bytes.
+    @ivar sequence: the number in the segment's file name.
+    @ivar size: the minimum size of the segment's file in bytes.
     """
 
     sequence: int
@@ -75,9 +77,10 @@ class Newest(NamedTuple):
 
 def read_newest(files: Files, directory: str) -> Newest | None:
     """
-    Read the note; None if there is none, or if it is damaged. It is then written again from the segments.
+    Read the file that names the newest segment. Return None if the file is missing or damaged; recovery then writes it
+    again from the segments that it finds.
 
-    @raise OSError: it cannot be read.
+    @raise OSError: the file cannot be read.
     """
     path = os.path.join(directory, NOTE_NAME)
     try:
@@ -94,16 +97,20 @@ def read_newest(files: Files, directory: str) -> Newest | None:
 
 def write_newest(files: Files, directory: str, newest: Newest) -> None:
     """
-    Replace the note, durably.
+    Replace the file that names the newest segment, and sync it.
 
-    @raise OSError: it cannot be written, and is unchanged.
+    @raise OSError: the file cannot be written, and is unchanged.
     """
     replace_file(files, os.path.join(directory, NOTE_NAME), b"%012d.log %d\n" % newest)
 
 
 class Recovered(NamedTuple):
     """
-    @ivar number: of the last batch; 0 if there is none.
+    What recovery has found in the segments.
+
+    @ivar log: the position of each entry in the files.
+    @ivar terms: the term of each entry.
+    @ivar number: the number of the last batch; 0 if there is no batch.
     @ivar note: a message about removed data; None if the log was complete.
     """
 
@@ -115,6 +122,8 @@ class Recovered(NamedTuple):
 
 def segment_name(sequence: int) -> str:
     """
+    Return the file name of the segment with a sequence number.
+
     >>> segment_name(7)
     '000000000007.log'
     """
@@ -123,9 +132,10 @@ def segment_name(sequence: int) -> str:
 
 def recover(files: Files, directory: str, repair: Repair) -> Recovered:
     """
-    Read all segments of a directory.
+    Read and validate all segments of a directory, and return the index of their entries.
 
-    @param repair: gets the removal of what a crash has left, if all segments are valid.
+    @param repair: is called, if all segments are valid, with a function that removes the unfinished writes of a crash.
+        So the caller decides when the files are changed.
     @raise Corrupt: there is damage that no crash can cause; the message has the file and the offset.
     @raise DiskFailed: a file cannot be read.
     """
@@ -154,7 +164,12 @@ class _Recovery:
         self._new_note: Newest | None = None
 
     def read(self) -> Recovered:
-        """Read every segment, the oldest first. This changes no file."""
+        """
+        Read and validate every segment, the oldest first, and return the index of their entries.
+
+        This changes no file. It only records what L{repair} has to do. Each segment is loaded one step ahead, because
+        its header says where the previous segment must end.
+        """
         sequences = self._sequences()
         newest = read_newest(self._files, self._directory)
         if newest is not None and (not sequences or sequences[-1] < newest.sequence):
@@ -187,7 +202,10 @@ class _Recovery:
         return Recovered(self._index, self._terms, self._number, self._note)
 
     def repair(self) -> None:
-        """Remove the unfinished writes that L{read} has found, make the rest durable, and bring the note up to date."""
+        """
+        Remove the unfinished writes that L{read} has found, sync the last complete batch, and update the file that
+        names the newest segment.
+        """
         for path in self._unfinished_segments:
             with DiskErrors(path):
                 self._files.unlink(path)
@@ -208,6 +226,10 @@ class _Recovery:
         return os.path.join(self._directory, segment_name(sequence))
 
     def _sequences(self) -> list[int]:
+        """
+        Return the sequence numbers of the segment files, sorted. Segments whose creation a crash has interrupted are
+        not included, but recorded for deletion.
+        """
         sequences = []
         for name in self._files.list(self._directory):
             if name.endswith(NEW_SUFFIX) and _NAME.fullmatch(name.removesuffix(NEW_SUFFIX)):
@@ -217,6 +239,11 @@ class _Recovery:
         return sorted(sequences)
 
     def _load(self, sequence: int) -> tuple[bytes, SegmentHeader]:
+        """
+        Read a whole segment file, and return its bytes and its decoded header.
+
+        @raise Corrupt: the header is damaged, or belongs to another segment.
+        """
         path = self._path(sequence)
         with open_descriptor(self._files, path, os.O_RDONLY) as descriptor:
             size = self._files.size(descriptor)
@@ -234,7 +261,12 @@ class _Recovery:
         return data, header
 
     def _read_segment(self, sequence: int, data: bytes, header: SegmentHeader, end: int | None) -> None:
-        """Add a segment's batches to the index, up to the C{end} that the next segment names; None in the last one."""
+        """
+        Validate the batches of one segment, and add them to the index.
+
+        @param end: the offset at which the batches must end, from the next segment's header. It is None for the last
+            segment, which alone may end with an incomplete batch.
+        """
         path = self._path(sequence)
         segment = Segment(path, sequence, header.salt, len(data))
         if not self._index.segments:
@@ -258,7 +290,13 @@ class _Recovery:
             raise Corrupt(f"{path}: damaged at offset {at}: its batches must end at {end}")
 
     def _add_batch(self, path: str, at: int, batch: Batch) -> None:
-        """Add a valid batch, which must continue the log."""
+        """
+        Add the entries of a decoded batch to the index, after applying the truncation (the "cut") that its header may
+        have.
+
+        @param at: the batch's offset in the file, for error messages.
+        @raise Corrupt: the batch or its first entry does not directly follow the previous one.
+        """
         header = batch.header
         if header.number != self._number + 1:
             raise Corrupt(f"{path}: damaged at offset {at}: batch {header.number} follows {self._number}")
@@ -281,7 +319,15 @@ class _Recovery:
         self._index.add(header.first, batch.offsets, header.end)
 
     def _read_tail(self, path: str, data: bytes, at: int, salt: bytes, reason: str) -> None:
-        """Read the rest of the last segment: zeros, or a batch that was written only in part."""
+        """
+        Examine the bytes after the last valid batch of the last segment, from offset C{at} on.
+
+        Zeros are unused space. Other bytes are a batch that a crash has interrupted, and are recorded for removal.
+
+        @param reason: why no batch could be decoded at that offset.
+        @raise Corrupt: the header of a later batch follows. So the damaged batch had been synced, and no crash explains
+            it.
+        """
         torn = data[at:].rstrip(b"\0")
         if not torn:
             return

@@ -87,10 +87,10 @@ class _Flight(msgspec.Struct):
 @implementer(IHistoryStore, IReservingLogStore)
 class SegmentLog:
     """
-    A log in the segments of one directory.
+    The Raft log, stored in the segment files of one directory.
 
-    @ivar first: see L{ILogStore}.
-    @ivar last: see L{ILogStore}.
+    @ivar first: the index of the oldest entry; 0 if the log is empty.
+    @ivar last: the index of the newest entry; 0 if the log is empty.
     @ivar note: a message about data that recovery removed, or None.
     """
 
@@ -117,8 +117,9 @@ class SegmentLog:
         @param worker: a thread for this log alone (L{DiskThread}); closed with the log.
         @param background: deletes old segments and serves L{read_entries}, so that no batch waits for that. The caller
             closes it after the log. By default, C{worker} does this too.
-        @param salt: returns this many random bytes.
-        @param repair: gets that removal, which must be done before the first write.
+        @param salt: returns a given number of random bytes, for the checksums of a new segment.
+        @param repair: is called with the function that removes an incomplete batch, which must run before the first
+            write.
         @raise Corrupt: the log has damage that no crash can cause; the message has the file and the offset.
         """
         self._directory = directory
@@ -168,7 +169,7 @@ class SegmentLog:
 
     def append(self, entries: Sequence[Entry]) -> None:
         """
-        See L{ILogStore.append}.
+        Add entries to the log in memory. The next L{sync} writes them to the disk.
 
         @raise ValueError: an entry cannot be stored; none was appended.
         """
@@ -191,18 +192,26 @@ class SegmentLog:
             self._terms.add(entry.index, entry.term)
 
     def append_reserved(self, entries: Sequence[Entry]) -> None:
+        """
+        Append entries that may use the reserve at the end of a segment, unless ordinary entries precede them in the
+        batch.
+        """
         before = len(self._lengths)
         self.append(entries)
         if self._reserved_count == before:
             self._reserved_count = len(self._lengths)
 
     def entry(self, index: int) -> Entry:
+        """Return one entry, from memory if it is recent and otherwise from the disk."""
         self._check_in_log(index)
         if index >= self._tail.first:
             return self._tail.get(index)
         return self._read_stored(index, index + 1, 0)[0]
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
+        """
+        Return the entries from C{low} to before C{high}: at least one, and no more than have C{bytes_max} of data.
+        """
         self._check_in_log(low)
         high = min(high, self.last + 1)
         entries: list[Entry] = []
@@ -221,7 +230,10 @@ class SegmentLog:
         return entries
 
     def read_entries(self, low: int, high: int) -> Deferred[list[Entry]]:
-        """See L{IHistoryStore.read_entries}. Files are deleted in the same thread, so they are there until it ends."""
+        """
+        Return a Deferred of the entries from C{low} to before C{high}. Older entries are read in the background thread.
+        That thread also deletes segments, so no file disappears during the read.
+        """
         self._check_writable()
         self._check_in_log(low)
         places = []
@@ -239,6 +251,9 @@ class SegmentLog:
         return self._terms.term(index)
 
     def truncate_after(self, index: int) -> None:
+        """
+        Remove the entries after C{index}. If some are written already, the next batch's header records the truncation.
+        """
         self._check_writable()
         if not self.last or index >= self.last:
             return
@@ -251,6 +266,9 @@ class SegmentLog:
         self._forget_after(index)
 
     def reset(self, index: int) -> None:
+        """
+        Remove all entries, because a snapshot up to C{index} replaces them. The next batch's header records the reset.
+        """
         self._check_writable()
         if self.last:
             self._counts.head_truncations += self.last - self.first + 1
@@ -259,7 +277,7 @@ class SegmentLog:
         self._forget_after(0)
 
     def compact(self, index: int) -> None:
-        """See L{ILogStore.compact}. Only full segments whose entries are all durable are deleted."""
+        """Delete the full segments whose entries are all durable and not after C{index}."""
         if self._broken is None and self._closing is None:
             self._delete_segments(self._index.take_old(min(index, self._durable)))
 
@@ -268,6 +286,7 @@ class SegmentLog:
         return [segment.path for segment in self._index.segments]
 
     def _check_writable(self) -> None:
+        """Raise L{DiskFailed} if the log is closed, or an earlier write has broken it."""
         if self._broken is not None:
             raise DiskFailed(self._broken)
         if self._closing is not None:
@@ -278,10 +297,12 @@ class SegmentLog:
             raise KeyError(index)
 
     def _drop_pending(self, keep: int) -> None:
+        """Drop the entries of the next batch, except the first C{keep}. Each entry has three items in C{_parts}."""
         del self._parts[3 * keep :], self._lengths[keep:]
         self._reserved_count = min(self._reserved_count, keep)
 
     def _forget_after(self, index: int) -> None:
+        """Remove the entries after C{index} from the state in memory. The files do not change."""
         if index < self.first:
             index = 0  # the tail may still have entries that were compacted
             self.first = self.last = 0
@@ -291,7 +312,7 @@ class SegmentLog:
         self._durable = self._durable_index()
 
     def _durable_index(self) -> int:
-        """The newest entry that is durable and visible to the caller; 0 if there is none."""
+        """Return the index of the newest durable entry that no pending truncation removes; 0 if there is none."""
         durable = self._index.last
         for cut in (None if self._flight is None else self._flight.cut, self._cut):
             if cut is not None:
@@ -299,6 +320,7 @@ class SegmentLog:
         return durable if self.last and durable >= self.first else 0
 
     def _delete_segments(self, old: list[Segment]) -> None:
+        """Forget the entries of segments that were taken out of the index, and delete their files in the background."""
         if not old:
             return
         if self._reading is not None and self._reading[0] in old:
@@ -319,7 +341,10 @@ class SegmentLog:
     # ---- writing ----
 
     def sync(self) -> Deferred[int]:
-        """See L{ILogStore.sync}. If there is nothing to write, it fires at once with the newest durable index."""
+        """
+        Write and sync the pending entries, and return a Deferred of the newest durable index. While another batch is
+        being written, they wait for it. If there is nothing to write, the Deferred fires at once.
+        """
         try:
             self._check_writable()
         except DiskFailed:
@@ -338,7 +363,9 @@ class SegmentLog:
         return done
 
     def _start(self) -> None:
-        """Start to write the next batch."""
+        """
+        Encode the pending entries as a batch, and let the thread write it: to a new segment if the last has no room.
+        """
         segments = self._index.segments
         size = batch_bytes(self._lengths)
         active = segments[-1] if segments else None
@@ -372,7 +399,7 @@ class SegmentLog:
         return segment.end + size <= segment.capacity - self._reserve_bytes
 
     def _on_written(self, _: None) -> None:
-        """A batch is durable: update the index, start the next batch, and fire the Deferreds."""
+        """Handle a batch that is now durable: update the index, start the next batch, and fire the Deferreds."""
         flight, self._flight = self._flight, None
         assert flight is not None
         self._number += 1
@@ -404,7 +431,9 @@ class SegmentLog:
         self._segment_since = now
 
     def _on_write_failed(self, failure: Failure) -> None:
-        """A write failed. If the disk is full, drop what is not durable; otherwise the log stays broken."""
+        """
+        Fail all waiting syncs. If the disk is full, drop what is not durable; any other error breaks the log for good.
+        """
         flight, self._flight = self._flight, None
         assert flight is not None
         waiters = flight.waiters + self._waiters
@@ -426,7 +455,7 @@ class SegmentLog:
         self._finish_closing()
 
     def close(self) -> Deferred[None]:
-        """See L{ILogStore.close}. Entries without a requested sync are dropped."""
+        """Close the log when the running write has ended. Entries without a requested sync are dropped."""
         if self._closing is None:
             self._closing = []
         closed: Deferred[None] = Deferred()
@@ -435,7 +464,7 @@ class SegmentLog:
         return closed
 
     def _finish_closing(self) -> None:
-        """After L{close}, release everything when no write is running."""
+        """Close the files and the thread, if L{close} was called and no write is running."""
         if self._closing is None or self._flight is not None:
             return
         if not self._released:
@@ -447,6 +476,7 @@ class SegmentLog:
             self._on_worker_closed(None)
 
     def _on_worker_closed(self, _: object) -> None:
+        """Fire the Deferreds of L{close}, now that the thread has ended."""
         self._ended_already = True
         assert self._closing is not None
         closing, self._closing = self._closing, []
@@ -490,7 +520,7 @@ class SegmentLog:
         files.keep_open(segment.path)
 
     def _write(self, segment: Segment, data: bytes) -> None:
-        """Append one batch."""
+        """Append one batch to a segment's file, and sync it. L{_ZEROS_AHEAD_BYTES} explains the zeros after it."""
         files = self._files
         with DiskErrors(segment.path):
             if self._write_descriptor is None:
@@ -530,17 +560,19 @@ class SegmentLog:
         return self._locate(low, high, bytes_max).read(self._files, self._reading[1])
 
     def _locate(self, low: int, high: int, bytes_max: int = READ_BYTES_MAX) -> StoredEntries:
+        """Return where entries from C{low} on lie in their segment's file, and count them as read in the metrics."""
         place = locate(self._index.find(low), low, high, bytes_max)
         self._counts.log_entries_read += len(place.offsets)
         self._counts.log_entry_bytes_read += place.size
         return place
 
     def _reserve_descriptor(self) -> None:
-        """Hold a descriptor until the next read needs it. A read that finds none would stop the server."""
+        """Keep a file descriptor free for the next read, which would stop the server if the process had none left."""
         with suppress(OSError):
             self._release_spare = finalize(self, os.close, os.open(os.devnull, os.O_RDONLY))
 
     def _stop_reading(self) -> None:
+        """Close the spare file descriptor, and the segment file that is open for reading."""
         self._release_spare()
         if self._reading is not None:
             self._files.close(self._reading[1])
@@ -557,7 +589,7 @@ def _refuse_if_deleted(path: str) -> Iterator[None]:
 
 
 def _merge_cuts(older: Cut | None, newer: Cut | None) -> Cut | None:
-    """Combine two cuts without entries between them."""
+    """Return one truncation or reset with the effect of two consecutive ones. Either may be None."""
     if older is None or newer is None:
         return older or newer
     if older.reset or newer.reset:

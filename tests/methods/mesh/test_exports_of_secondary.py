@@ -34,7 +34,7 @@ class ExportsTests(EndpointTestCase):
         self.assertRaises(InvalidRequest, self.redirected)
 
     def test_otherSecondary(self):
-        """It passes on a request for another secondary, which may have some."""
+        """A secondary's leader passes on a request for another secondary, which may have exports."""
         self.assertEqual(self.redirected("dc2"), "dc2")
 
     def test_follower(self):

@@ -91,12 +91,15 @@ class Agent(ReportingMultiService):
         secured: SecuredAgent | None = None,
     ) -> None:
         """
+        Build all parts of the agent from its configuration, and connect them. They start with L{startService}.
+
         @param environment: randomness, the time of day and the process.
         @param failed: called once if the agent cannot continue; it must stop the process.
         @param reread: reads the configuration again, for a reload.
         @param change_log_level: changes the log level; None if another part decides that.
         @param ended: called when the agent has left; it must stop the process.
-        @param received: with C{auto_config}, the response of the servers. Its settings are in C{configuration}.
+        @param received: with C{auto_config}, the configuration that the servers have sent. C{configuration} already
+            includes its settings.
         @param secured: in a secured cluster, the agent's credentials.
         """
         super().__init__()
@@ -176,6 +179,7 @@ class Agent(ReportingMultiService):
             ).setServiceParent(self)
 
     def _make_watcher(self, cursors: Cursors, watch: ConfiguredWatch) -> Watcher:
+        """Return the service that runs one of the configuration's C{watches}, and calls its handler for each change."""
         if watch.shell:
             self._log.warn("The 'handler' field in watches has been deprecated and replaced with the 'args' field")
         handler = handler_of(watch, self._local_parts.check_environment.start, self._basic.network)
@@ -202,14 +206,20 @@ class Agent(ReportingMultiService):
 
     @cached_property
     def _has_servers(self) -> Deferred[Any]:
-        """The first server of a secured cluster must also have completed the founding, which makes its tokens."""
+        """
+        A Deferred that fires when a server knows a leader, or a client agent has found a server. The first server of a
+        secured cluster also waits until it has founded the cluster, which creates its tokens.
+        """
         ready = self.delegate.ready
         return ready if self.secured is None else DeferredList([ready, self.secured.has_cluster])
 
     # ---- reloading ----
 
     def hang_up(self, log_file: LogFile | None) -> None:
-        """Handle SIGHUP. Logs that were moved are reopened first, since the reload may fail."""
+        """
+        Handle SIGHUP: reopen the log files, which may have been rotated, and reload the configuration. The logs come
+        first, since the reload may fail.
+        """
         if self._waits_for_networks:
             self._log.warn("No reload: the agent still waits for the start of a transport")
             return
@@ -234,7 +244,10 @@ class Agent(ReportingMultiService):
         InstallationCheck(basic.warnings, basic.stores.configuration, basic.clock).setServiceParent(self)
 
     def _reloadable(self) -> list[Part]:
-        """Return the parts that a reload changes, in their order."""
+        """
+        Return the steps of a reload, in their order. Each is a function that gets the new configuration, may refuse it,
+        and returns a function that applies the change.
+        """
         parts = [
             self._keep_secured,
             # This is the first change, since a definition may still be refused when it is applied.
@@ -266,11 +279,13 @@ class Agent(ReportingMultiService):
         return parts
 
     def _keep_secured(self, configuration: AgentConfiguration) -> Change:
+        """Refuse a reload that would turn a secured agent into an unsecured one, or the reverse."""
         if configuration.is_secured != self._configuration.is_secured:
             raise ConfigurationError("a reload cannot change whether the agent is in a secured cluster", "secure")
         return lambda: None
 
     def _check_identities(self, configuration: AgentConfiguration) -> Change:
+        """Prepare the reload of the TLS settings that health checks use, and return the function that applies them."""
         identity = check_identity(configuration, self.tls.issued_identity)
         return lambda: self._local_parts.check_environment.tls.change(*identity, check_tls_limits(configuration))
 
@@ -282,6 +297,7 @@ class Agent(ReportingMultiService):
         return lambda: self._watchers.change(watches)
 
     def _change_node_meta(self, configuration: AgentConfiguration) -> None:
+        """Apply a reloaded C{node_meta} to the agent's own description and to its registration in the catalog."""
         if configuration.node_meta != self._configuration.node_meta:
             now = self._configuration = msgspec.structs.replace(self._configuration, node_meta=configuration.node_meta)
             self._serving.introspection.info = agent_info(now, self._basic.stores.node_id)
@@ -302,6 +318,10 @@ class Agent(ReportingMultiService):
         return self._starting is not None and not self._starting.called
 
     async def _start(self) -> None:
+        """
+        Write the PID file, log the start, and start the transports and then the child services. L{_open} continues in
+        the background.
+        """
         configuration = self._configuration
         self._basic.network.divide(self._basic.environment.begin())
         self._pid_file.write()
@@ -328,6 +348,11 @@ class Agent(ReportingMultiService):
         Deferred.fromCoroutine(self._open()).addErrback(self._basic.failed)
 
     async def _open(self) -> None:
+        """
+        Finish the start: load the services and checks, open the ports for clients, and begin to join other agents.
+
+        It first waits for the stored data, the gossip pools and, if the cluster issues one, the agent's certificate.
+        """
         if not self._configuration.telemetry.retry_failed_connection:
             await self._basic.telemetry.connect()
         await self._basic.stored.when_loaded()
@@ -372,6 +397,7 @@ class Agent(ReportingMultiService):
             self._basic.environment.notify("READY=1")
 
     def _write_to_catalog(self, _: object) -> None:
+        """Start the parts that need a server: watches, the sync with the catalog, and external checks."""
         if self.running and not self.leaving.has_started:
             self._watchers.setServiceParent(self)
             self._local_parts.catalog.setServiceParent(self)
@@ -389,6 +415,7 @@ class Agent(ReportingMultiService):
         return Deferred.fromCoroutine(self._stop())
 
     async def _stop(self) -> None:
+        """Stop all parts, finish the pending writes of files, and release the transports and the data directory."""
         cancel(self._starting)
         self.reloading.stop()
         try:
@@ -407,6 +434,10 @@ class Agent(ReportingMultiService):
         self._log.info("Stopped")
 
     async def _stop_parts(self) -> None:
+        """
+        Stop the parts in order: hand over a server's leadership, close the ports for clients, end the requests that
+        wait, let the last responses go out, and then stop the child services.
+        """
         self._serving.is_stopping = True
         await self.delegate.hand_over()
         await self.listeners.close()

@@ -206,7 +206,10 @@ class LeafCertificates(Service):
         return not leaf.idle or self._clock.seconds() - leaf.used_at < IN_USE_SECONDS
 
     def startService(self) -> None:
-        """Follow the roots from the start if certificates are stored, so that those of a dropped root are deleted."""
+        """
+        Start the service. If certificates are stored, watch the CA's roots at once, so that stored certificates whose
+        root is gone are deleted.
+        """
         super().startService()
         if self._stored is not None:
             self._stored.when_loaded().addCallback(self._on_loaded, self._stored)

@@ -108,10 +108,13 @@ class AgentCache:
         stored: StoredResponses | None = None,
     ) -> None:
         """
+        Create the cache's core, and the driver that carries out its outputs.
+
         @param kinds: how responses are cached, by method.
         @param default_query_time: seconds that a blocking query waits by default.
-        @param max_query_time: seconds that it waits at most.
-        @param is_proxy_token: whether a registered proxy uses a token. What it has read is never evicted.
+        @param max_query_time: seconds that a blocking query waits at most.
+        @param is_proxy_token: returns whether a registered proxy uses a token. What a proxy has read with such a token
+            is never evicted.
         @param has_expired: whether a token is known to have expired.
         @param stored: the responses that outlast a restart; None if the agent stores none.
         """
@@ -177,7 +180,7 @@ class AgentCache:
 
     def call(self, method: str, request: Any, context: Context) -> Any:
         """
-        Call a method; see L{ICaller}.
+        Serve a call from the cache if its method and options allow that. Otherwise pass it to the door.
 
         @return: for a method whose responses are cached, a L{ReadResponse} with its C{cached} status, or a Deferred of
             one.
@@ -193,9 +196,10 @@ class AgentCache:
         self, method: str, kind: CachedType, request: Any, context: Context, fallback_after: float | None = None
     ) -> Any:
         """
-        Return the response of a request's entry, or a Deferred of it.
+        Return the cached response for a request, or a Deferred that waits for a first or a newer response.
 
-        @param fallback_after: the seconds to wait, if the caller has another response. Such an entry is not stored.
+        @param fallback_after: the seconds to wait, if the caller has another response to fall back on. Such an entry is
+            not stored on disk.
         """
         options = request.options
         key: tuple[str, bytes, str] | tuple[str, bytes, str, int] = self._key(method, request, context.token)
@@ -240,7 +244,10 @@ class AgentCache:
             self._stored.responses.remove_owner(service_id, method, self._key(method, request, "")[1])
 
     def release(self, token: str, method: str, request: ReadRequest) -> None:
-        """Stop refreshing a proxy's response, unless DNS or a waiting request needs it, or no server responds."""
+        """
+        Remove the entry of a read that a proxy no longer needs, so that it is no longer refreshed. The entry stays if
+        DNS or a waiting request needs it, or while no server responds.
+        """
         if method not in self._kinds:
             return
         key = self._key(method, request, token)
@@ -259,13 +266,14 @@ class AgentCache:
         self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
     ) -> Callable[[], None] | None:
         """
-        Call back, once, when the response to any of some reads may have changed. For a cached response, that is when
-        another one replaces it, when it is dropped, or when it must be requested again to stay in the cache.
+        Call C{callback} once, as soon as the response to any of the given reads may have changed. For a cached
+        response, that is when another one replaces it, when it is dropped, or when it must be requested again to stay
+        in the cache. The door watches the other reads.
 
-        @param calls: methods and requests, as they were called.
+        @param calls: the reads, each as a method's name and its request record.
         @param callback: called in the turn of the change. It must not raise.
-        @param token: that of the calls.
-        @return: call this to cancel. None if it cannot be known whether a response has changed.
+        @param token: the token with which the reads were made.
+        @return: a function that cancels the watch, or None if one of the reads cannot be watched.
         """
         keys: list[Hashable] = []
         uncached: list[tuple[str, object]] = []
@@ -291,7 +299,7 @@ class AgentCache:
         return self._door.watch_token(token, callback)
 
     def close(self) -> None:
-        """The agent stops: drop everything, and respond to all clients that wait."""
+        """Drop all entries and respond to all waiting clients, because the agent stops."""
         self._closed = True
         self._core.clear(NoCachedResponse(), self._clock.seconds())
         self._driver.drain()
@@ -308,7 +316,10 @@ class AgentCache:
             waiter.client[0].errback(TxconsulError())
 
     def _is_pinned(self, entry: CacheEntry) -> bool:
-        """Whether an entry has a proxy's data or the roots, which outages need, or keeps a watch's subscription."""
+        """
+        Return whether an entry must not be evicted. A proxy's data and the CA's roots are needed while no server
+        responds. A streamed response stays, within limits, while its watching client is expected to ask again.
+        """
         if entry.is_for_proxy and self._is_proxy_token(entry.request[2].token):
             return True
         if isinstance(entry.value, ReadResponse) and entry.value.streamed and not entry.is_for_proxy:
@@ -317,12 +328,13 @@ class AgentCache:
         return bool(entry.index) and self._is_roots(*entry.request[:2])
 
     def _is_roots(self, method: str, request: Any) -> bool:
-        """Only the plain request counts, since clients can vary its other fields without limit."""
+        """Return whether this is the plain request for the CA's roots. Clients could make endless variants."""
         if method != ca.roots.name:
             return False
         return self._key(method, request, "") == self._key(method, type(request)(datacenter=request.datacenter), "")
 
     def _on_new_entry(self, entry: CacheEntry) -> None:
+        """Watch the token of a new entry for changed permissions, and tell the storage on disk about the entry."""
         token = entry.request[2].token
         unwatch = self._door.watch_token(token, partial(self._on_token_changed, entry)) if entry.kind.by_token else None
         entry.on_removed = partial(self._on_removed, entry, unwatch)
@@ -330,6 +342,7 @@ class AgentCache:
             self._stored.on_added(entry)
 
     def _on_removed(self, entry: CacheEntry, unwatch: Callable[[], None] | None) -> None:
+        """Stop watching the token of a removed entry, and tell the storage on disk about the removal."""
         if unwatch is not None:
             unwatch()
         if self._stored is not None:
@@ -338,24 +351,25 @@ class AgentCache:
     # ---- stored responses ----
 
     def _keep(self, key: ResponseKey, request: Any, is_for_dns: bool) -> None:
-        """Store the responses to a request of DNS, or of C{/v1/agent/connect/authorize}."""
+        """Mark a request of DNS or of C{/v1/agent/connect/authorize}, so that its responses are stored on disk."""
         if self._stored is not None:
             responses = self._stored.responses
             if responses.add_dns_request(key) if is_for_dns else responses.add_authorization(key, request):
                 self._store_present(key)
 
     def _keep_upstream(self, key: ResponseKey) -> None:
-        """Store the instances in the mesh that a native service reads."""
+        """Mark a mesh-native service's request for an upstream's instances, so that its responses are stored."""
         if self._stored is not None and self._stored.responses.add_upstream(key):
             self._store_present(key)
 
     def _store_present(self, key: Hashable) -> None:
-        """Fetch a response again that came before it was known to be needed, so that it is stored."""
+        """Fetch an entry again, to store it on disk, if its response came before it was marked for storing."""
         entry = self._core.entry(key)
         if entry is not None and entry.index and not entry.is_stored:
             self._refetch(entry)
 
     def _on_loaded(self, entry: CacheEntry, loaded: Loaded) -> None:
+        """Give the core the response that was read from disk for an entry, or tell it that there is none."""
         stored, size = None, 0
         if loaded is not None:
             response, size = self._with_view(entry, loaded[0])
@@ -364,6 +378,7 @@ class AgentCache:
         self._driver.drain()
 
     def _on_stored_dropped(self, key: ResponseKey) -> None:
+        """Remove an entry that was loaded from disk, because its stored response must no longer be used."""
         entry = self._core.entry(key)
         if entry is not None and entry.is_stored:
             self._core.remove(entry, StoredDataDropped())
@@ -372,7 +387,10 @@ class AgentCache:
     # ---- waiting requests ----
 
     def _key(self, method: str, request: ReadRequest, token: str) -> tuple[str, bytes, str]:
-        """The cache key of a request: its method, token and fields, without options and the order of tags."""
+        """
+        Return the cache key of a request: its method, its encoded fields, and its token if the response depends on
+        that. Query options other than the filter are left out, and tags are sorted.
+        """
         plain = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
         tags = getattr(request, "service_tags", None)
         if tags:
@@ -383,8 +401,8 @@ class AgentCache:
         self, waiter: WaitingRequest, options: QueryOptions, fallback_after: float | None
     ) -> Deferred[ReadResponse[object]]:
         """
-        Respond when a newer value comes, or when the time is up. A request without an index does not wait for a newer
-        value.
+        Start the timeout of a request that waits for its entry, and return the Deferred of its response. The wait is
+        short if the caller has a fallback, or if an outdated response is only being revalidated.
         """
         seconds = FIRST_VALUE_SECONDS
         if options.min_query_index:
@@ -403,6 +421,7 @@ class AgentCache:
         cancel(waiter.client[1])
 
     def _on_timeout(self, waiter: WaitingRequest) -> None:
+        """Respond to a request whose wait is over with the cached response, or fail it if there is none."""
         waiter.client = (waiter.client[0], None)  # the timer refers to the waiter
         cached = self._core.on_timeout(waiter, self._clock.seconds())
         if cached is None:
@@ -411,7 +430,7 @@ class AgentCache:
             waiter.client[0].callback(_cached_response(cached))
 
     def _on_token_changed(self, entry: CacheEntry) -> None:
-        """The permissions of an entry's token have changed. Its end needs no server."""
+        """Fetch an entry again because its token's permissions have changed, or remove it if the token expired."""
         token = entry.request[2].token
         if self._has_expired(token) or (self._stored is not None and self._stored.responses.has_expired(token)):
             self._core.remove(entry, ACLNotFound())
@@ -424,6 +443,9 @@ class AgentCache:
     # ---- the core's outputs ----
 
     def _fetch(self, fetch: Fetch) -> None:
+        """
+        Send the read that fills or refreshes an entry. It is a blocking query if the core has given a minimum index.
+        """
         method, request, context = fetch.entry.request
         seconds = SHORT_FETCH_SECONDS if fetch.is_short else FETCH_SECONDS
         options = QueryOptions(
@@ -454,7 +476,7 @@ class AgentCache:
         return result
 
     def _with_view(self, entry: CacheEntry, response: ReadResponse[object]) -> tuple[ReadResponse[object], int]:
-        """Return a response as it is cached, and its size."""
+        """Return a response as it is cached, and its size. A collection gets a L{View} to share its JSON."""
         if response.streamed:  # its instances and their JSON count for the subscription, whose watches share them
             return response, 0
         view, size = None, memory_size(response.value) if response.view is None else response.view.size
@@ -464,6 +486,7 @@ class AgentCache:
         return msgspec.structs.replace(response, view=view), size
 
     def _on_fetched(self, result: object, fetch: Fetch) -> None:
+        """Pass a fetched response to the core, which stores it and decides which waiting requests get it."""
         response, size = self._with_view(fetch.entry, as_response(result))
         entry, now = fetch.entry, self._clock.seconds()
         # Changed permissions and a restore may leave the index as it is.
@@ -475,12 +498,16 @@ class AgentCache:
         self._driver.drain()
 
     def _on_growth(self, entry_ref: ref[CacheEntry], view: View, added: int) -> None:
-        """The reference is weak: a result in a cycle would never be freed once the garbage collector has frozen it."""
+        """
+        Count the bytes of a new rendering, such as JSON, towards the size of its entry. The reference to the entry is
+        weak, because a reference cycle would never be freed once the garbage collector has frozen it.
+        """
         entry = entry_ref()
         if entry is not None and isinstance(entry.value, ReadResponse) and entry.value.view is view:
             self._core.on_growth(entry, entry.value, added)
 
     def _on_fetch_failed(self, failure: Failure, fetch: Fetch) -> None:
+        """Pass a fetch's error to the core. Unless it is a refusal, report that the servers may be unavailable."""
         error = failure.value
         if fetch.entry.fetch != fetch.number:
             return  # this fetch was replaced
@@ -503,6 +530,7 @@ class AgentCache:
         cancel(self._fetches.pop(output.number, None))
 
     def _deliver(self, output: Deliver) -> None:
+        """Give a response to the requests that wait for it, and cancel their timeouts."""
         response = _cached_response(output.response)
         for waiter in output.waiters:
             done, timer = waiter.client
@@ -511,6 +539,7 @@ class AgentCache:
                 done.callback(response)
 
     def _deliver_error(self, output: DeliverError) -> None:
+        """Fail the requests that wait for an entry, and cancel their timeouts."""
         for waiter in output.waiters:
             done, timer = waiter.client
             cancel(timer)
@@ -547,7 +576,7 @@ class _Watcher:
 
 
 def _is_amended(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
-    """Whether a response differs from the one before, although it has the same index."""
+    """Return whether a response differs from the previous one, although both have the same index."""
     if before.index != response.index:
         return False
     return before.hidden != response.hidden or (before.value is not response.value and before.value != response.value)

@@ -1,5 +1,5 @@
 """
-Many clients that wait for the same change cost one call to a server.
+Merges equal blocking queries, so that many clients that wait for the same change cost one call to a server.
 
 This is between the door and the forwarder, so that everything the door promises still holds: consistency,
 tokens, errors and retries. L{txconsul.caching.single_flight} decides which call serves which clients.
@@ -61,8 +61,10 @@ class QueryCoalescer:
         budget: Budget | None = None,
     ) -> None:
         """
+        Create the core that decides which queries share a call, and the driver that carries out its outputs.
+
         @param default_query_time: seconds that a blocking query waits by default.
-        @param max_query_time: seconds that it waits at most.
+        @param max_query_time: seconds that a blocking query waits at most.
         """
         self._forwarder = forwarder
         self._clock = clock
@@ -85,6 +87,10 @@ class QueryCoalescer:
         )
 
     def send(self, where: NextHop, method: str, request: Any, context: Context) -> Deferred[object]:
+        """
+        Send a request, and return a Deferred of its response. A blocking query shares its call with all others that
+        differ only in their index and wait time. Any other request goes straight to the next forwarder.
+        """
         if type(METHODS.get(method)) is not Read or not request.options.min_query_index or type(context) is Relayed:
             return self._forwarder.send(where, method, request, context)
         options = request.options
@@ -105,7 +111,7 @@ class QueryCoalescer:
         self._driver.schedule_drain()
 
     def remove_waiter(self, waiter: WaitingQuery) -> None:
-        """The client cancelled its request."""
+        """Stop waiting for a client that has cancelled its request."""
         waiter.client = None
         self._core.remove_waiter(waiter)
         self._driver.schedule_drain()
@@ -117,6 +123,9 @@ class QueryCoalescer:
     # ---- the core's outputs ----
 
     def _send_query(self, query: SendQuery) -> None:
+        """
+        Send the shared call that the core has asked for, with the index and the wait time that the core has chosen.
+        """
         where, method, request, context = query.query.request
         if query.min_index:
             seconds = max(query.until - self._clock.seconds(), _SECONDS_MIN)
@@ -153,6 +162,7 @@ class QueryCoalescer:
         self._slices.result(steps())
 
     def _deliver_error(self, output: DeliverSharedError) -> None:
+        """Pass the error of a shared call to its waiting clients, in time slices."""
         error, waiters = output.failure.value, output.waiters
         drop_frames(output.failure)
 
@@ -164,6 +174,9 @@ class QueryCoalescer:
         self._slices.result(steps())
 
     def _on_response(self, response: ReadResponse[object], query: SendQuery) -> None:
+        """
+        Pass the response of a shared call to the core, and say whether it came before the call's wait time was over.
+        """
         self._calls.pop(query, None)
         is_early = query.min_index > 0 and self._clock.seconds() < query.until - _EARLY_SECONDS
         self._core.on_response(query, response.index, response, is_early)

@@ -1,5 +1,6 @@
 """
-Serve the blocking and cached health queries of a client agent from subscriptions.
+Serves the blocking and cached health queries of a client agent from subscriptions. A subscription is a gRPC stream on
+which a server sends each change of one service's instances.
 
 This is between the door and the forwarder, so that the door's rate limits and retries hold for these requests too.
 """
@@ -82,7 +83,14 @@ class HealthStreams(Service):
         importer: Worker,
         budget: Budget,
     ) -> None:
-        """@param importer: imports the modules for gRPC, at the first subscription."""
+        """
+        Start without subscriptions or connections.
+
+        @param forwarder: gets the requests that no subscription serves.
+        @param importer: the thread that imports the modules for gRPC, at the first subscription.
+
+        @param importer: imports the modules for gRPC, at the first subscription.
+        """
         self._budget = budget
         self._configuration = configuration
         self._forwarder = forwarder
@@ -120,7 +128,10 @@ class HealthStreams(Service):
         return len(self._subscriptions)
 
     def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
-        """See L{RequestForwarder}."""
+        """
+        Serve a blocking or cached health query from a subscription if possible. Pass any other request to the next
+        forwarder.
+        """
         if method == _HEALTH and isinstance(request, ServiceSpecificRequest):
             is_cache = context.source == CACHE_SOURCE
             if (is_cache or request.options.min_query_index > 0) and may_stream(request):
@@ -130,7 +141,10 @@ class HealthStreams(Service):
         return self._forwarder.send(where, method, request, context)
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        """Follow the servers. Call this after the router has got the event."""
+        """
+        Handle a gossip event: review the connections when members have gone, and probe them when there is a new leader.
+        Call this after the router has got the event.
+        """
         if self._connections is not None and isinstance(event, MemberEvent | MembersChanged) and event.kind in _GONE:
             self._connections.on_servers_changed()
         elif self._connections is not None and is_new_leader(event):  # see Routing
@@ -158,6 +172,7 @@ class HealthStreams(Service):
             self._connections.close()
 
     def _wait_seconds(self, request: ServiceSpecificRequest) -> float:
+        """Return how long a request may wait: a blocking query for its wait time, and any other for the first data."""
         configuration, options = self._configuration, request.options
         if not options.min_query_index:  # it only waits for the snapshot
             return configuration.performance.rpc_hold_timeout
@@ -167,7 +182,14 @@ class HealthStreams(Service):
     # ---- subscriptions ----
 
     def _subscription(self, request: ServiceSpecificRequest, token: str) -> Subscription | None:
-        """Return the subscription for a request, which may be new; None if there can be none now."""
+        """
+        Return the subscription for a request and token, and create it if there is none.
+
+        The first subscription starts the import of the gRPC modules in a thread, and connects after that.
+
+        @return: None if no subscription can be created now: there are too many, the import has failed, or the agent
+            stops.
+        """
         key = subscription_key(request, request.datacenter or self._configuration.datacenter, token)
         subscription = self._subscriptions.get(key)
         if subscription is None:
@@ -194,6 +216,7 @@ class HealthStreams(Service):
         return self._subscriptions.get(key)
 
     def _on_imported(self, _: object) -> None:
+        """Create the gRPC connections now that their module is imported, and connect the subscriptions that wait."""
         from txconsul.agent.streaming.connections import Connections
 
         self._connections = Connections(*self._connection_arguments)
@@ -201,6 +224,7 @@ class HealthStreams(Service):
             subscription.connect(self._connections)
 
     def _on_import_failed(self, failure: Failure) -> None:
+        """Close all subscriptions, and use blocking queries for L{IMPORT_RETRY_SECONDS}."""
         _log.failure("Streaming cannot start, so blocking queries are used", failure)
         self._is_importing, self._paused_until = False, self._clock.seconds() + IMPORT_RETRY_SECONDS
         for subscription in self._subscriptions.values():
@@ -212,6 +236,10 @@ class HealthStreams(Service):
         return len(subscriptions) >= SUBSCRIPTIONS_MAX or subscriptions.size > max(BYTES_MAX, self._budget.bytes_max)
 
     def _is_in_use(self, subscription: Subscription) -> bool:
+        """
+        Return whether a subscription must not be evicted: requests wait on it, it is being created, or a watching
+        client is expected to ask again.
+        """
         if subscription.waiting > 0 or subscription is self._newest:
             return True
         return not self._is_full and self._watches.delay_eviction(
@@ -219,12 +247,16 @@ class HealthStreams(Service):
         )
 
     def _on_idle(self, subscription: Subscription) -> None:
-        """While the caches are over their budget, do not keep it beyond this turn, unless it is in use again."""
+        """
+        Handle a subscription on which no request waits. If the caches exceed their budget, let them evict it in the
+        next turn, unless it is in use again by then.
+        """
         if self._budget.is_exceeded and not self._is_stopped:
             self._released[subscription] = None
             self._release_alarm.start(0.0)
 
     def _release(self) -> None:
+        """Let the cache evict the subscriptions that L{_on_idle} has collected, in time slices."""
         released, self._released = self._released, {}
 
         def steps() -> Steps[None]:
@@ -240,7 +272,10 @@ class HealthStreams(Service):
             self._alarm.set(self._searched_at + SEARCH_SECONDS)
 
     def _close_idle(self) -> None:
-        """End the subscriptions that were not used for long, and further idle ones while there are too many."""
+        """
+        Close the subscriptions that were unused for L{IDLE_SECONDS}. While there are too many, also close other idle
+        ones, the least recently used first.
+        """
         self._searched_at = now = self._clock.seconds()
         idle = [subscription for subscription in self._subscriptions.values() if not subscription.waiting]
 

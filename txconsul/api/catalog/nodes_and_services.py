@@ -105,6 +105,7 @@ def _render_nodes(api: API, call: RouteCall, result: ReadResponse[Iterable[Node]
 def _rows_response(
     api: API, call: RouteCall, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
 ) -> HTTPResponse:
+    """Render a list of nodes or instances with C{to_json}. For another datacenter, WAN addresses may replace theirs."""
     to_json = translating_converter(api.settings, call.prepared.datacenter, to_json)
     return responses.view_response(api, call, result, to_json, _consistency_head(call, result))
 
@@ -139,6 +140,7 @@ def _catalog_instances_json(instances: Iterable[ServiceNode]) -> Iterable[Servic
 
 
 def _catalog_instance_json(instance: ServiceNode) -> ServiceNode:
+    """Return an instance with empty tags and metadata in place of None, which JSON would show as null."""
     tags, meta = instance.service_tags, instance.service_meta
     if tags is None or meta is None:
         return msgspec.structs.replace(instance, service_tags=tags or (), service_meta=meta or {})
@@ -146,6 +148,12 @@ def _catalog_instance_json(instance: ServiceNode) -> ServiceNode:
 
 
 def _render_health(api: API, call: RouteCall, result: ReadResponse) -> HTTPResponse:
+    """
+    Render the instances of a service with their nodes and checks.
+
+    Consul serves blocking and cached health queries by streaming, and those responses differ in details: a header, null
+    for empty maps, and which mesh instances are listed. Where Consul would stream, this reproduces them.
+    """
     head = _consistency_head(call, result)
     to_json = _HealthJSON(api.instances, _instance_json)
     if call.prepared.options is not DEFAULT and _uses_streaming(api, call):
@@ -163,7 +171,7 @@ def _render_health(api: API, call: RouteCall, result: ReadResponse) -> HTTPRespo
 
 
 def _uses_streaming(api: API, call: RouteCall) -> bool:
-    """Whether Consul would respond from a view that servers keep current by streaming."""
+    """Return whether Consul would serve this health query by streaming, and not by a blocking query to a server."""
     request = call.prepared
     return (
         (request.options.min_query_index > 0 or request.options.use_cache)
@@ -176,7 +184,7 @@ class _HealthJSON(msgspec.Struct, frozen=True):
     """
     Prepares instances for JSON. The JSON of those in a long list is cached, since most stay the same after a change.
 
-    @ivar only_mesh: as in Consul's streaming views, which have only gateways that are registered as such.
+    @ivar only_mesh: list only proxies, mesh-native services and terminating gateways, as Consul's streaming does.
     """
 
     cache: RenderedInstances
@@ -184,6 +192,7 @@ class _HealthJSON(msgspec.Struct, frozen=True):
     only_mesh: bool = False
 
     def __call__(self, instances: Iterable[CheckServiceNode]) -> Iterable[object]:
+        """Return the instances in their form for JSON. A long list takes each instance's JSON from the cache."""
         if self.only_mesh:
             instances = [row for row in instances if row.service is not None and _is_in_mesh(row.service)]
         is_long = isinstance(instances, list) and len(instances) > _FEW_INSTANCES
@@ -199,6 +208,7 @@ class _InstanceJSON(Record, frozen=True):
 
 
 def _instance_json(instance: CheckServiceNode) -> _InstanceJSON:
+    """Return an instance with its fields in the order of Consul's JSON, and with empty lists instead of null."""
     service = instance.service
     if service is not None and service.tags is None:
         service = msgspec.structs.replace(service, tags=())
@@ -206,7 +216,7 @@ def _instance_json(instance: CheckServiceNode) -> _InstanceJSON:
 
 
 def _streamed_instance_json(instance: CheckServiceNode) -> _InstanceJSON:
-    """Format an instance like Consul's streaming views, which have no empty maps."""
+    """Return an instance in the form of Consul's streamed responses, which have null instead of empty maps."""
     node, service = instance.node, instance.service
     if node is not None and {} in (node.meta, node.tagged_addresses):
         node = msgspec.structs.replace(node, meta=node.meta or None, tagged_addresses=node.tagged_addresses or None)
@@ -221,8 +231,8 @@ def _is_in_mesh(service: NodeService) -> bool:
 
 def _has_tags(service: NodeService, tags: Iterable[str]) -> bool:
     """
-    Whether an instance in the mesh has these tags. Consul checks them only in a streamed view, and not for terminating
-    gateways.
+    Return whether an instance in the mesh has all these tags, in any letter case. A terminating gateway always passes,
+    as in Consul, which applies this filter only to streamed responses.
     """
     service_tags = {tag.lower() for tag in service.tags or ()}
     return service.kind == "terminating-gateway" or all(tag.lower() in service_tags for tag in tags)
@@ -231,7 +241,7 @@ def _has_tags(service: NodeService, tags: Iterable[str]) -> bool:
 def _render_node(
     api: API, call: RouteCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
 ) -> HTTPResponse:
-    """A node with its services by ID; null if there is none."""
+    """Render a node with a map of its services by ID, or null if the node does not exist."""
 
     def make() -> object:
         if result.value is None:
@@ -249,7 +259,10 @@ def _render_node(
 def _render_node_list(
     api: API, call: RouteCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
 ) -> HTTPResponse:
-    """A node with a list of its services."""
+    """
+    Render a node with a list of its services. As a rule, the list is null if there are none; it is empty if a filter
+    was given, or if ACLs have hidden the services.
+    """
     node, services = result.value or (None, {})
     services_json = map_rows(lambda service: _service_json(api, call, service), services.values())
     body = {
@@ -266,7 +279,7 @@ def _service_json(api: API, call: RouteCall, service: NodeService) -> NodeServic
 
 
 def _meta_filters(target: RequestTarget) -> dict[str, str] | None:
-    """The C{?node-meta=name:value} parameters."""
+    """Return the C{?node-meta=name:value} parameters as a dict, or None if there are none."""
     parameters = target.query.get("node-meta")
     if not parameters:
         return None
@@ -274,6 +287,7 @@ def _meta_filters(target: RequestTarget) -> dict[str, str] | None:
 
 
 def _of_dc(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:
+    """Return the request record for a read of a whole datacenter, such as its list of nodes."""
     return DCSpecificRequest(
         options=options_of(api, target),
         datacenter=datacenter(api, target),
@@ -283,7 +297,10 @@ def _of_dc(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:
 
 
 def _of_datacenters(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:
-    """The request for the list of datacenters. Only the parameters for consistency and caching have an effect."""
+    """
+    Return the request record for the list of datacenters. Only the parameters for consistency and caching have an
+    effect.
+    """
     freshness = {name: values for name, values in target.query.items() if name in _FRESHNESS}
     return DCSpecificRequest(
         options=read_options(RequestTarget(target.path, freshness), api.settings.read_defaults),
@@ -297,6 +314,7 @@ def _of_node_with_central_config(api: API, target: RequestTarget, rest: bytes) -
 
 
 def _of_service(api: API, target: RequestTarget, rest: bytes, must_be_passing: bool = False) -> ServiceSpecificRequest:
+    """Return the request record for a read of one service, from the query and the service's name in C{rest}."""
     options, query = options_of(api, target), target.query
     return ServiceSpecificRequest(
         datacenter=datacenter(api, target),
@@ -321,6 +339,10 @@ def _of_mesh(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificReq
 
 
 def _of_health(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
+    """
+    Return the request record for a health query of one service. C{?passing} selects only healthy instances. Sameness
+    groups, a feature of Consul Enterprise, are refused.
+    """
     query = target.query
     group = ("sg" in query or "sameness-group" in query) and (target.get("sg") or target.get("sameness-group"))
     if group and target.get("peer"):
@@ -351,6 +373,7 @@ def of_gateway(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificR
 
 
 def _of_state(api: API, target: RequestTarget, rest: bytes) -> ChecksInStateRequest:
+    """Return the request record for the checks that have the status named in C{rest}, such as C{critical}."""
     options = options_of(api, target)
     return ChecksInStateRequest(
         datacenter=datacenter(api, target),
@@ -370,6 +393,7 @@ def _reads(
     cached: bool = False,
     rename: Rename[R] | None = None,
 ) -> dict[str, Action]:
+    """Return the actions of a route that has only C{GET}, which calls a read method; see L{reads} for the arguments."""
     return {"GET": reads(method, prepare, render, tenancy, meta_on_error, cached=cached, rename=rename)}
 
 
@@ -382,6 +406,10 @@ class NoStreamingServer(Unavailable):
 
 
 def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]:
+    """
+    Return the actions of a route for the health of a service. If a C{?cached} request that Consul would stream finds no
+    server, it fails with L{NoStreamingServer}.
+    """
     action = reads(catalog.health_service_nodes, prepare, _render_health, cached=True, rename=rename_service)
 
     def serve_cached(api: API, call: RouteCall, request: Request) -> object:
@@ -394,7 +422,10 @@ def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]
 
 
 def _translate_stream_error(failure: Failure) -> Failure:
-    """Replace errors of an unreachable server. Two stay, since a server returned them and they name the cause."""
+    """
+    Replace an error that means "no server is reachable" by L{NoStreamingServer}. L{NoLeader} and
+    L{DatacenterUnreachable} are kept, since a server has returned them and they name the cause.
+    """
     error = failure.value
     if (isinstance(error, Unavailable) and not isinstance(error, NoLeader | DatacenterUnreachable)) or (
         isinstance(error, RemoteError) and str(error).endswith(NoPathToDatacenter.text)
@@ -404,6 +435,7 @@ def _translate_stream_error(failure: Failure) -> Failure:
 
 
 def _register_request(api: API, call: RouteCall, request: Request) -> RegisterRequest:
+    """Decode the body of C{PUT /v1/catalog/register}, and refuse a proxy or gateway with an invalid port."""
     record = _read_write_request(api, call, RegisterRequest, request.body, registration)
     service = record.service
     if service is not None and service.kind and not service_problem(service) and (problem := port_problem(service)):

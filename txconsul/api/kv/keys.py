@@ -35,6 +35,7 @@ _RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Conte
 
 
 def _of_key(api: API, target: RequestTarget, key: bytes) -> KeyRequest:
+    """Return the request record for reading one key. The key must not be empty."""
     request = KeyRequest(options=options_of(api, target), datacenter=datacenter(api, target), key=key)
     if not key:
         raise BadRequest("Missing key name")
@@ -50,6 +51,10 @@ def _of_prefix(api: API, target: RequestTarget, prefix: bytes) -> KeyRequest:
 
 
 def _of_key_list(api: API, target: RequestTarget, prefix: bytes) -> KeyListRequest:
+    """
+    Return the request record for C{?keys}, which lists the names below a prefix. Consul's misspelling C{seperator} is
+    accepted as a parameter too, and is the name of the record's field.
+    """
     separator = target.get("separator") if target.has("separator") else target.get("seperator")
     return KeyListRequest(
         options=options_of(api, target),
@@ -66,6 +71,11 @@ def _serve_get(api: API, call: RouteCall, request: Request) -> object:
 
 
 def _render_entry(api: API, call: RouteCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
+    """
+    Render one key as a JSON list with one entry, or respond with 404 if the key does not exist.
+
+    The JSON of a small entry is cached, and used again while the store returns the same entry object.
+    """
     entry = result.value
     settings = api.settings
     head = responses.meta_head(result)
@@ -83,6 +93,7 @@ def _render_entry(api: API, call: RouteCall, result: ReadResponse[DirEntry | Non
 
 
 def _render_raw(api: API, call: RouteCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
+    """Render a key's bare value for C{?raw}, or respond with 404 if the key does not exist."""
     head = responses.meta_head(result)
     if result.value is None:
         return responses.empty_response(api.settings, 404, head)
@@ -90,6 +101,7 @@ def _render_raw(api: API, call: RouteCall, result: ReadResponse[DirEntry | None]
 
 
 def _render_entries(api: API, call: RouteCall, result: ReadResponse[Iterable[DirEntry]]) -> HTTPResponse:
+    """Render the entries below a prefix for C{?recurse}, or respond with 404 if there are none."""
     rows = result.value
     if not rows:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
@@ -97,6 +109,7 @@ def _render_entries(api: API, call: RouteCall, result: ReadResponse[Iterable[Dir
 
 
 def _render_keys(api: API, call: RouteCall, result: ReadResponse[Iterable[bytes]]) -> HTTPResponse:
+    """Render the names below a prefix for C{?keys}. Without any names the status is 404, unless the prefix is empty."""
     keys = result.value
     if not keys and call.prepared.prefix:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
@@ -108,7 +121,11 @@ def _names(keys: Iterable[bytes]) -> Iterable[str]:
 
 
 def _refuse_conflict(target: RequestTarget, *names: str) -> None:
-    """@raise BadRequest: two parameters exclude each other."""
+    """
+    Raise L{BadRequest} if the query has more than one of the parameters C{names}, which exclude each other.
+
+    @raise BadRequest: two parameters exclude each other.
+    """
     if len(target.query.keys() & names) > 1:
         pairs = [(name, parameter) for name, values in sorted(target.query.items()) for parameter in values]
         query = urlencode(pairs, encoding="utf-8", errors="surrogateescape")
@@ -116,6 +133,7 @@ def _refuse_conflict(target: RequestTarget, *names: str) -> None:
 
 
 def _parse_uint(target: RequestTarget, name: str) -> int:
+    """Return a query parameter as an unsigned integer, or raise L{InvalidRequest}."""
     try:
         return parse_decimal_uint(target.get(name))
     except ValueError as error:
@@ -133,7 +151,7 @@ class KeyWrite(Struct, frozen=True, gc=False):
     modify_index: int = 0
 
     def with_value(self, value: bytes) -> KVSRequest:
-        """The request, with the HTTP body as its value."""
+        """Return the request record for C{KVS.Apply}, with the HTTP body as the key's value."""
         entry = DirEntry(
             key=self.key, flags=self.flags, session=self.session, modify_index=self.modify_index, value=value or None
         )
@@ -141,7 +159,12 @@ class KeyWrite(Struct, frozen=True, gc=False):
 
 
 def prepare_put(api: API, target: RequestTarget, key: bytes) -> KeyWrite:
-    """The write of a key, without its value."""
+    """
+    Parse the path and query of a C{PUT} into a L{KeyWrite}. The value is added later, from the request's body.
+
+    The parameters C{cas} (check-and-set), C{acquire} and C{release} (of a lock) each select another operation than
+    C{set}.
+    """
     options_of(api, target)  # a write ignores them, but refuses malformed ones
     BOTH.check_query(target)
     if not key:
@@ -159,6 +182,7 @@ def prepare_put(api: API, target: RequestTarget, key: bytes) -> KeyWrite:
 
 
 def _serve_put(api: API, call: RouteCall, request: Request) -> object:
+    """Call C{KVS.Apply} with the prepared write, and the request's body as the value."""
     if call.control:
         check_cache_control(call)
     write: KeyWrite = call.prepared
@@ -173,6 +197,10 @@ def render_write_result(api: API, call: RouteCall, applied: object) -> HTTPRespo
 
 
 def _prepare_delete(api: API, target: RequestTarget, key: bytes) -> KVSRequest:
+    """
+    Return the request record for a C{DELETE}: of one key, of all keys below a prefix (C{?recurse}), or of one key only
+    if it has a given index (C{?cas}).
+    """
     options_of(api, target)
     BOTH.check_query(target)
     _refuse_conflict(target, "recurse", "cas")

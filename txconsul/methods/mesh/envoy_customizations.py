@@ -127,7 +127,7 @@ def _of_headers(service: str, destinations: Iterable[ServiceRouteDestination | S
 
 
 def without_customizations(service: NodeService) -> NodeService:
-    """The service without any of them."""
+    """Return a copy of the service without its Envoy customizations."""
 
     def others(config: Mapping[str, object] | None) -> dict[str, object] | None:
         return {name: value for name, value in (config or {}).items() if not _is_customization(name, value)} or None

@@ -83,6 +83,10 @@ class RaftResponder(TimeoutMixin, Protocol):
         self.transport.registerProducer(self, True)
 
     def dataReceived(self, data: bytes) -> None:
+        """
+        Parse the received bytes, and handle each request or piece of a snapshot. A protocol error aborts the
+        connection.
+        """
         if self._broken:
             return
         try:
@@ -101,9 +105,10 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     def _limit_incomplete(self) -> None:
         """
-        Limit the size and the duration of incomplete requests.
+        Count the bytes of an incomplete request against the memory limit for incomplete requests, and restart the
+        timeout for its rest.
 
-        @raise BadRaft: a limit is exceeded.
+        @raise BadRaft: the memory limit is exceeded.
         """
         raft, held = self._raft, self._requests.held
         more, self._held = held - self._held, held
@@ -114,7 +119,10 @@ class RaftResponder(TimeoutMixin, Protocol):
         self.setTimeout(SILENCE_SECONDS if held or self._requests.snapshot_left else None)
 
     def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}. While this side does not read, it does not expect data."""
+        """
+        Abort the connection because the rest of a request has not arrived in time. While this side has paused reading,
+        it expects no data, and only restarts the timeout.
+        """
         if self._reading:
             self._abort_with_error("no data in time in the middle of a request")
         else:
@@ -127,6 +135,9 @@ class RaftResponder(TimeoutMixin, Protocol):
         self.abort()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
+        """
+        Release the connection's memory, forget its pending requests, and abandon a snapshot that was being received.
+        """
         self._broken = True
         self.setTimeout(None)
         if self._held:
@@ -159,6 +170,10 @@ class RaftResponder(TimeoutMixin, Protocol):
         """The connection ends."""
 
     def _update_reading(self) -> None:
+        """
+        Pause or resume reading. It is paused while the other side does not read its responses, a snapshot waits for the
+        disk, or too many requests are pending.
+        """
         should_read = not self._congested and not self._waits_for_disk and len(self._slots) < PENDING_MAX
         if should_read is not self._reading and not self._broken:
             self._reading = should_read
@@ -170,6 +185,14 @@ class RaftResponder(TimeoutMixin, Protocol):
     # ---- requests ----
 
     def _on_request(self, request: RaftRequest) -> None:
+        """
+        Reserve the place of a request's response, and pass the request to the consensus module.
+
+        A request with an unsupported version, or from another cluster, gets an error at once. C{TimeoutNow} is
+        acknowledged at once too.
+
+        @raise BadRaft: the request names no sender, or names this server.
+        """
         consensus = self._raft.consensus
         if consensus is None or not consensus.is_running:
             self.abort()  # the consensus module is not running; the other side retries
@@ -198,6 +221,10 @@ class RaftResponder(TimeoutMixin, Protocol):
             self._pass_to_consensus(slot, sender, message)
 
     def _pass_to_consensus(self, slot: ResponseSlot, sender: str, message: Message) -> None:
+        """
+        Give a request to the consensus module, with a new number in its field C{round}. The reply carries the same
+        number, by which the transport finds this connection and slot, and calls L{respond}.
+        """
         consensus = self._raft.consensus
         assert consensus is not None
         slot.timers, slot.started_at = self._raft.timers(message), self._raft.clock.seconds()
@@ -212,6 +239,7 @@ class RaftResponder(TimeoutMixin, Protocol):
             consensus.receive(sender, message)
 
     def _on_snapshot_data(self, data: bytes) -> None:
+        """Write a piece of a snapshot to its receiver, and stop reading while the disk is behind."""
         receiver = self._receiver
         if receiver is not None and (wait := receiver.write(data)) is not None:
             self._waits_for_disk = True
@@ -225,6 +253,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         self._update_reading()
 
     def _finish_snapshot(self) -> None:
+        """Tell the receiver that the snapshot is complete, and send the responses that were held back meanwhile."""
         receiver, self._receiver = self._receiver, None
         if receiver is not None:
             receiver.finished()

@@ -182,7 +182,7 @@ class Watches:
 
     def wait(self, keys: Iterable[Key], callback: Callable[[], object]) -> Wait:
         """
-        Call C{callback}, once, after the next write that touches one of the keys.
+        Call C{callback} once, after the next write that changes what one of the watch keys stands for ("touches" it).
 
         @param callback: called in the turn of the write. It may add a new watch. It must not raise, because the
             exception would reach the writer.
@@ -201,11 +201,12 @@ class Watches:
         return wait
 
     def cancel(self, wait: Wait) -> None:
-        """Cancel a watch. Called and cancelled ones are ignored."""
+        """Cancel a watch. This has no effect if it has already been called or cancelled."""
         wait.callback = _do_nothing
         self._leave(wait)
 
     def _leave(self, wait: Wait) -> None:
+        """Unregister a watch from all its keys."""
         for key in wait.keys:
             kind, name = key
             if kind == _PREFIX:
@@ -219,15 +220,15 @@ class Watches:
         wait.keys = ()
 
     def wake(self, touched: set[Key]) -> None:
-        """Call all watches of these keys (prefixes follow from the keys)."""
+        """Call the watches of the keys that a write has touched, and the watches of prefixes of the touched KV keys."""
         if due := self._due_watches(touched):
             self._finish(due)
 
     def wake_in_steps(self, touched: set[Key]) -> Steps[None] | None:
         """
-        Call the watches of these keys like L{wake}, but if there are many, call only the first ones.
+        Call the watches of the keys that a write has touched, but no more than L{WOKEN_AT_ONCE} of them now.
 
-        @return: steps that call the others; None if there are none. See L{wake_all_in_steps}.
+        @return: a generator that calls the remaining watches in steps, or None if none remain.
         """
         due = self._due_watches(touched)
         if not due:
@@ -240,6 +241,10 @@ class Watches:
         return self._finish_in_steps(rest)
 
     def _due_watches(self, touched: set[Key]) -> dict[Wait, None]:
+        """
+        Return the watches that the touched keys trigger, as an ordered set: those of the keys themselves, of prefixes
+        of touched KV keys, and of anything in a deleted tree.
+        """
         due: dict[Wait, None] = {}
         by_key, by_prefix = self._by_key, self._by_prefix
         if not by_key and not by_prefix:
@@ -258,6 +263,7 @@ class Watches:
         return due
 
     def _gather_tree(self, due: dict[Wait, None], deleted: DeletedKeys) -> None:
+        """Add to C{due} the watches of each KV key that was deleted with a tree, and of each prefix of such a key."""
         for (kind, name), waiters in self._by_key.items():
             if kind == _KV and name in deleted:  # type: ignore[operator]
                 _gather(due, waiters)
@@ -275,6 +281,9 @@ class Watches:
         return self._finish_in_steps(iter(self._all_watches()))
 
     def _finish_in_steps(self, due: Iterator[Wait]) -> Steps[None]:
+        """
+        Call watches in groups, and yield after each group. Skip those that were called or cancelled in the meantime.
+        """
         while some := [*islice(due, WOKEN_AT_ONCE)]:
             self._finish([wait for wait in some if wait.keys])
             yield
@@ -286,6 +295,7 @@ class Watches:
         return len(self._all_watches())
 
     def _all_watches(self) -> dict[Wait, None]:
+        """Return all registered watches, as an ordered set."""
         due: dict[Wait, None] = {}
         for waiters in self._by_key.values():
             _gather(due, waiters)
@@ -295,12 +305,14 @@ class Watches:
         return due
 
     def _finish(self, due: Collection[Wait]) -> None:
+        """Unregister the given watches, and then call their callbacks."""
         for wait in due:
             self._leave(wait)
         for wait in due:
             wait.callback()
 
     def _place(self, key: Key) -> tuple[dict[object, _Waiters], object]:
+        """Return the dictionary that holds the watches of a watch key, and the key under which it holds them."""
         kind, name = key
         if kind == _PREFIX:
             return self._by_prefix.setdefault(len(name), {}), name  # type: ignore[arg-type, return-value]
@@ -312,6 +324,7 @@ def _do_nothing() -> None:
 
 
 def _leave(places: dict, name: object, wait: Wait) -> None:  # type: ignore[type-arg]
+    """Remove a watch from C{places[name]}, and delete that item if no other watch remains in it."""
     present = places.get(name)
     if present is wait:
         del places[name]
@@ -322,6 +335,7 @@ def _leave(places: dict, name: object, wait: Wait) -> None:  # type: ignore[type
 
 
 def _gather(due: dict[Wait, None], waiters: _Waiters) -> None:
+    """Add the watches of one key, which are a single watch or a dictionary of several, to the ordered set C{due}."""
     if type(waiters) is dict:
         due.update(waiters)
     else:

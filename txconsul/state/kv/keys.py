@@ -49,8 +49,8 @@ class KeyNames:
     """
     The names of many keys, computed lazily.
 
-    @param entries: the keys.
-    @param length: of their prefix.
+    @param entries: the entries whose keys are listed.
+    @param length: the length of the prefix that the keys share.
     @param separator: names are cut after its first occurrence after the prefix; empty for whole names.
     """
 
@@ -63,7 +63,10 @@ class KeyNames:
         self._count = -1 if separator else len(entries)
 
     def count_in_steps(self) -> Steps[None]:
-        """Count the names in small steps."""
+        """
+        Count the names for C{len}, unless their number is known. This generator yields after every few hundred names,
+        so that the caller can let other work run.
+        """
         count = 0
         if self._count < 0:
             for _ in self:
@@ -107,7 +110,7 @@ class KVStore:
 
     def get(self, key: bytes) -> tuple[int, DirEntry | None]:
         """
-        Read one key.
+        Return the entry of one key, and the index for blocking queries.
 
         @return: C{(index, entry)}: the entry's own index, or the store's if there is none.
         """
@@ -128,18 +131,19 @@ class KVStore:
 
     def list(self, prefix: bytes) -> tuple[int, Entries]:
         """
-        All entries with a prefix, sorted by key.
+        Return all entries whose keys start with a prefix, sorted by key.
 
-        @return: C{(index, entries)}. Many entries are a L{Range}, which keeps their present state.
+        @return: C{(index, entries)}. Many entries are returned as a lazy L{Range}, which later writes do not change.
         """
         entries = self._range(prefix)
         return self._index(prefix, entries), entries.rows() if len(entries) <= LIST_ROWS_MAX else entries
 
     def keys(self, prefix: bytes, separator: bytes = b"") -> tuple[int, Keys | KeyNames]:
         """
-        All keys with a prefix, sorted, each cut after the first C{separator} that follows the prefix.
+        Return the sorted names of all keys with a prefix. Each name is cut after the first C{separator} that follows
+        the prefix, as in a listing of directories.
 
-        @return: C{(index, keys)}; the index is that of L{list}. Many keys are L{KeyNames}.
+        @return: C{(index, keys)}, with the same index as L{list} returns. Many keys are returned as a lazy L{KeyNames}.
         """
         entries = self._range(prefix)
         if len(entries) <= LIST_ROWS_MAX:
@@ -173,8 +177,12 @@ class KVStore:
 
     def _index(self, prefix: bytes, entries: Range[DirEntry]) -> int:
         """
-        The index of a prefix: the highest of its keys and of the tombstones below it, or, if there are none, that of
-        the whole store. A tombstone for a shorter key, which may be for a tree around the prefix, counts too.
+        Return the index that a read of a prefix reports: the highest index of its keys and of the tombstones below it
+        or, if there are none, the index of the whole store.
+
+        A tombstone records the index of a deletion, so that deleting a key raises the index of its prefixes. The
+        tombstone of a shorter key counts too, because it may stand for a deleted tree that contained the prefix.
+        Tombstones up to the index C{reaped} have expired, and do not count.
 
         @param entries: the entries with this prefix.
         """
@@ -191,9 +199,10 @@ class KVStore:
 
     def _newest_tombstone_around(self, prefix: bytes) -> int:
         """
-        Return the highest index of a tombstone whose key is a shorter part of a prefix, or 0.
+        Return the highest index of a tombstone whose key is a proper prefix of C{prefix}, or 0.
 
-        It skips the lengths that no tombstone has. A lookup for each would take the square of the prefix's length.
+        It walks the sorted tombstones, and skips the lengths that no tombstone has. Looking up every length would take
+        time that is quadratic in the length of C{prefix}.
         """
         stones, newest, length = self._tables.tombstones, 0, 0
         while (key := stones.ordered.next(prefix[:length])) is not None and key < prefix:
@@ -206,7 +215,11 @@ class KVStore:
 
     def set(self, index: int, entry: DirEntry, *, update_session: bool = False) -> DirEntry:
         """
-        Write an entry: its flags, its value, its time of expiry, its lock index and, if requested, its session.
+        Create or replace an entry, with its flags, value, time of expiry and lock index.
+
+        @param index: the Raft index of the write.
+        @param update_session: whether to store C{entry.session} too. Otherwise the key keeps the session that has
+            locked it.
 
         @return: the stored entry; with its old index if nothing changed.
         """
@@ -245,7 +258,8 @@ class KVStore:
 
     def cas(self, index: int, entry: DirEntry) -> DirEntry | None:
         """
-        Write an entry if C{entry.modify_index} is that of the existing one, or 0 and there is none.
+        Write an entry by check-and-set: only if C{entry.modify_index} equals the stored entry's, or is 0 and the key
+        does not exist.
 
         @return: the stored entry, or None if the comparison failed.
         """
@@ -294,7 +308,10 @@ class KVStore:
         return self.set(index, replace(entry, lock_index=existing.lock_index, session=""), update_session=True)
 
     def release(self, index: int, keys: Keys) -> None:
-        """Release locked keys, for any session. One session may hold thousands, so this avoids L{set}."""
+        """
+        Release the locks on keys, whichever session holds them. One session may hold thousands, so this writes the rows
+        directly instead of calling L{set}.
+        """
         find, put = self._find, self._tables.kv.put
         for key in keys:
             existing = find(key)
@@ -304,7 +321,10 @@ class KVStore:
             self._tables.indexes.put("kvs", index)
 
     def delete(self, index: int, key: bytes) -> None:
-        """Delete one key, if it exists. A tombstone keeps the index of its prefixes."""
+        """
+        Delete one key, if it exists. A tombstone records the deletion's index, so that the index of the key's prefixes
+        rises and their blocking queries return.
+        """
         if self._find(key) is not None:
             tables = self._tables
             tables.tombstones.put(key, index)
@@ -314,7 +334,7 @@ class KVStore:
 
     def delete_cas(self, index: int, compared: int, key: bytes) -> bool:
         """
-        Delete one key if its index is C{compared}.
+        Delete one key by check-and-set: only if its C{modify_index} equals C{compared}.
 
         @return: whether the key does not exist now, even if it did not exist before.
         """
@@ -339,7 +359,10 @@ class KVStore:
         tables.indexes.put("kvs", index)
 
     def reap(self, up_to: int) -> None:
-        """Reap the tombstones with an index of at most C{up_to}: they no longer count, and are removed later."""
+        """
+        Expire the tombstones with an index of at most C{up_to}. They stop counting for the indexes of prefixes at once,
+        and are removed from memory later, in steps.
+        """
         tables = self._tables
         up_to = min(up_to, tables.index("tombstones"))  # later ones still count
         if up_to > tables.reaped:
@@ -347,6 +370,9 @@ class KVStore:
             tables.tombstones.leftovers.append(self._remove_tombstones_in_steps(up_to))
 
     def _remove_tombstones_in_steps(self, up_to: int) -> Steps[None]:
+        """
+        Remove the tombstones with an index of at most C{up_to} from memory, and yield after each part of the table.
+        """
         stones = self._tables.tombstones
         for keys, indexes in stones.ordered.range().parts():
             for key in [key for key, index in zip(keys, indexes, strict=True) if index <= up_to]:

@@ -213,7 +213,12 @@ def settings_by_cluster(upstreams: Iterable[ResolvedUpstream]) -> Steps[dict[str
 
 
 def with_shared_settings(upstream: ResolvedUpstream, by_cluster: Mapping[str, UpstreamSettings]) -> ResolvedUpstream:
-    """Give an upstream the part of L{settings_by_cluster} that differs from its own settings."""
+    """
+    Return the upstream with the limits of other upstreams whose Envoy clusters it shares, where those differ from its
+    own. Otherwise it would undo those limits.
+
+    @param by_cluster: the settings that apply to each cluster, from L{settings_by_cluster}.
+    """
     own = upstream.settings
     shared = {name: by_cluster[name] for name in upstream.routing.clusters.values() if by_cluster.get(name, own) != own}
     return replace(upstream, shared_settings=shared) if shared else upstream

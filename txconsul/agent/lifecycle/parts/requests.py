@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 class RequestParts:
     """
-    The way of a request, from the agent cache to the state or to another agent.
+    Builds and holds the parts that a request passes, from the agent cache to the state or to another agent.
 
     @ivar delegate: the agent's role in the datacenter, server or client.
     @ivar server: None in a client agent.
@@ -51,6 +51,10 @@ class RequestParts:
     """
 
     def __init__(self, basic: BasicParts, cluster: ClusterParts) -> None:
+        """
+        Build the server's or client's delegate with its door, then the agent cache in front of the door, and the leaf
+        certificates, which read through that cache.
+        """
         configuration, environment, clock, budget = basic.configuration, basic.environment, basic.clock, basic.budget
         wait = configuration.default_query_time
         self.proxy_tokens = basic.proxy_tokens
@@ -104,12 +108,17 @@ class RequestParts:
         self.leaves.setServiceParent(basic.parent)
 
     def on_proxy_authorized(self, proxy_id: str, token: str) -> None:
-        """Keep what a proxy reads with a token, and the permissions of that token."""
+        """
+        Record that a proxy uses a token, so that the agent keeps the token's permissions and what the proxy reads.
+        """
         self.proxy_tokens.add(proxy_id, token)
         self._owners.add_token(proxy_id, token)
 
     async def on_proxy_refused(self, token: str) -> None:
-        """A server has refused a proxy's query. Its token must not have the old permissions after a restart."""
+        """
+        Update the stored permissions of a token, because a server has refused a proxy's query with it. Otherwise the
+        token would have its old permissions again after a restart.
+        """
         if isinstance(tokens := self.context.token_resolver, RemoteTokenResolver):
             await tokens.update_stored(token)
 
@@ -120,7 +129,10 @@ class RequestParts:
     def _report_first_use(
         self, resolver: RemoteTokenResolver, basic: BasicParts, cluster: ClusterParts, accessor: str
     ) -> None:
-        """Most agents never have to report the use of a token, and do not load this code."""
+        """
+        Create the service that reports uses of tokens to the servers, and give it the first use. It is imported only
+        now, because most agents never need it.
+        """
         from txconsul.agent.tokens.token_use_sender import TokenUseSender
 
         sender = TokenUseSender(cluster.pools, cluster.routing, lambda: basic.tokens.agent)
@@ -129,7 +141,10 @@ class RequestParts:
         sender.add(accessor)
 
     def _watch_servers(self, basic: BasicParts, cluster: ClusterParts) -> ServerContact:
-        """Renew tokens and cached responses, and repeat held requests, when the servers are back."""
+        """
+        Create the service that detects when the servers are back after an outage. Connect its signal to the parts that
+        then act at once: cached tokens and responses are renewed, and held requests are repeated.
+        """
         configuration, back = basic.configuration, basic.servers_back
         primary = configuration.primary_datacenter if configuration.acl.enabled else ""
         rng = Random(f"{basic.stores.node_id} contact")
@@ -146,6 +161,10 @@ class RequestParts:
         return contact
 
     def _make_stored_responses(self, basic: BasicParts, cluster: ClusterParts) -> StoredResponses:
+        """
+        Create the store for cached responses that outlast a restart, and the service that checks whether the stored
+        data belongs to this cluster.
+        """
         datacenter, clock, router = basic.configuration.datacenter, basic.clock, cluster.routing.router
         check = ClusterCheck(
             basic.stored, self.delegate.door.call, lambda: [server.id for server in router.locals()], datacenter, clock
@@ -168,6 +187,9 @@ class RequestParts:
         return responses
 
     def _make_client(self, basic: BasicParts, cluster: ClusterParts) -> ClientDelegate:
+        """
+        Create the delegate of a client agent. With C{use_streaming_backend}, L{HealthStreams} gets its queries first.
+        """
         self._stored_tokens, streams = _stored_tokens(basic), None
         if basic.configuration.use_streaming_backend:
             streams = HealthStreams(
@@ -198,6 +220,10 @@ class RequestParts:
         )
 
     def _make_server(self, basic: BasicParts, cluster: ClusterParts) -> ServerDelegate:
+        """
+        Create the delegate of a server, and the services that watch its Raft data. The imports are here so that a
+        client agent does not load a server's code.
+        """
         from txconsul.agent.server.delegate import ServerDelegate
         from txconsul.agent.server.gauges import disk_gauges
         from txconsul.agent.server.raft_data.own_group import OwnGroupCheck
@@ -240,7 +266,10 @@ class RequestParts:
 
 
 def _server_guards(basic: BasicParts, cluster: ClusterParts) -> Callable[[ServerContext], ServerGuards]:
-    """Return what makes the guards of a server. Only an agent that is not secured gets the open ones."""
+    """
+    Return the factory for a server's L{ServerGuards}. Only an agent that is not in a secured cluster gets
+    C{OpenGuards}. The others get C{SecuredGuards}.
+    """
     if not basic.configuration.is_secured:
         from txconsul.leader.guards import OpenGuards
 
@@ -251,7 +280,10 @@ def _server_guards(basic: BasicParts, cluster: ClusterParts) -> Callable[[Server
 
 
 def _token_guard(basic: BasicParts, ask: Ask) -> TokenGuard:
-    """Return the guard of the agent's tokens. Only an agent that is not secured gets the open one."""
+    """
+    Return the guard that checks each change of the agent's own tokens. An agent that is not in a secured cluster gets
+    L{OpenTokenGuard} instead.
+    """
     if not basic.configuration.is_secured:
         return OpenTokenGuard(basic.tokens)
     from txconsul.agent.secure.default_tokens import DefaultTokenGuard
@@ -262,12 +294,18 @@ def _token_guard(basic: BasicParts, ask: Ask) -> TokenGuard:
 
 
 def _count_agents(lan: GossipPool) -> int:
-    """The members of the pool, with those of the last run that the agent has not met again. It may not be open yet."""
+    """
+    Return the number of agents in the LAN pool, including members of the last run that this agent has not met again. It
+    is 0 while the pool is not open.
+    """
     return 0 if lan.node is None else len(lan.node.members) + len(lan.missing_members())
 
 
 def _stored_tokens(basic: BasicParts) -> StoredTokens | None:
-    """The stored permissions of tokens, if the settings allow them. Otherwise those of earlier runs are deleted."""
+    """
+    Return the store that keeps the permissions of tokens across restarts. If the settings do not allow that, delete
+    what earlier runs have stored, and return None.
+    """
     stored, acl = basic.stored, basic.configuration.acl
     if stored.is_enabled and acl.enabled and acl.down_policy in EXTENDING:
         return StoredTokens(stored, basic.owners, basic.unconfirmed, basic.clock)
