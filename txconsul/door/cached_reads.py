@@ -372,6 +372,7 @@ def _wait_for(view: View) -> Deferred[View]:
     """
 
     def cancel(cancelled: Deferred[View]) -> None:
+        """Stop waiting for the view, and cancel its read if no other request waits."""
         if view.waiters is not None and view.reading is not None:
             del view.waiters[cancelled]
             if not view.waiters:

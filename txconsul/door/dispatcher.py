@@ -283,6 +283,10 @@ class Door:
             return self._route(method, request, context, retry)
 
         def on_cancel(reason: Failure) -> object:
+            """
+            Fail the held request: with the cancellation if the client has cancelled, or with L{NoLeader} at the
+            deadline.
+            """
             if timer.active():
                 timer.cancel()
                 return reason  # the client cancelled the request

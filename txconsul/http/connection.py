@@ -152,6 +152,7 @@ class HTTPConnection:
     # ---- transport events ----
 
     def makeConnection(self, transport: ITransport) -> None:
+        """Register with the factory and as the transport's producer. With TLS, start the handshake's timeout."""
         self.transport = transport  # type: ignore[assignment]
         self.factory.connected(self)
         self.transport.registerProducer(self, True)
@@ -235,13 +236,13 @@ class HTTPConnection:
         self.factory.disconnected(self)
 
     def pauseProducing(self) -> None:
-        """The transport's buffer is full: stop reading and writing."""
+        """Stop reading and writing, because the transport's buffer is full."""
         self.paused = True
         self._set_reading()
         self._set_deadline(self.factory.unread)
 
     def resumeProducing(self) -> None:
-        """The client has read the buffer."""
+        """Continue to send and read, because the client has read the transport's buffer."""
         self.paused = False
         self._set_deadline(self.factory.half_closed if self._half_closed else None)
         self._advance()

@@ -385,6 +385,9 @@ class Forwarder:
             return self._calls.watch_during(peer, framed, start())
 
         def on_failure(failure: Failure) -> Failure:
+            """
+            Translate the operation's error. A stalled operation is still running, so translate its later error too.
+            """
             if isinstance(failure.value, CallStalled):
                 failure.value.response.addErrback(on_failure)
                 return failure

@@ -561,6 +561,7 @@ class _Watcher:
         self.stop_uncached: Callable[[], None] | None = None
 
     def __call__(self) -> None:
+        """Stop watching and call the callback, unless that has happened already."""
         callback = self._callback
         if callback is not None:
             self.stop()

@@ -244,6 +244,7 @@ def _render_node(
     """Render a node with a map of its services by ID, or null if the node does not exist."""
 
     def make() -> object:
+        """Return the response's body. It is built only if its JSON is not cached."""
         if result.value is None:
             return None
         node, services = result.value
@@ -413,6 +414,7 @@ def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]
     action = reads(catalog.health_service_nodes, prepare, _render_health, cached=True, rename=rename_service)
 
     def serve_cached(api: API, call: RouteCall, request: Request) -> object:
+        """Serve a C{?cached} request. If Consul would stream it, use the error that Consul has for missing servers."""
         if not (call.prepared.options.use_cache and _uses_streaming(api, call)):
             return action.serve(api, call, request)
         deferred: Deferred[Any] = maybeDeferred(action.serve, api, call, request)

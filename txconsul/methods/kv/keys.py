@@ -1,5 +1,5 @@
 """
-KVS: the key-value store.
+The methods C{KVS.*}, which read and write the key-value store.
 
 Source: Consul's documentation of the KV HTTP API.
 """
@@ -57,13 +57,13 @@ EXPIRY_CONDITION = "Keys can expire only while all servers of the datacenter run
 
 @read("KVS.Get", KeyRequest, lambda request: (kv_key(request.key),), absent=lambda entry: entry is None)
 def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int, DirEntry | None]:
-    """The entry of one key; None if it does not exist."""
+    """Return the index and the entry of one key. The entry is None if the key does not exist."""
     authorizer.require("read", "key", request.key)
     return store.kv.get(request.key)
 
 
 def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
-    """The additional watch keys of a prefix while no key has it."""
+    """Return the additional watch keys that a query for a prefix needs while no key has that prefix."""
     return extra_watch_keys(store.tables.kv.ordered, prefix)
 
 
@@ -75,7 +75,10 @@ def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
     reply=Rows("Entries", DirEntry),
 )
 def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_reads.Rows[Entries]:
-    """All keys under a prefix, with their values."""
+    """
+    Return the index and the entries of all keys under a prefix that the token may read. This is a generator, so that a
+    long read can run in steps.
+    """
     authorizer.require_key_list(request.key)
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
@@ -92,7 +95,11 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
 )
 def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | KeyNames]:
-    """The names of the keys under a prefix, cut at a separator."""
+    """
+    Return the index and the names of the keys under a prefix that the token may read, cut after the separator.
+
+    If the token may not read all of these keys, the whole names are checked first, and cut afterwards.
+    """
     authorizer.require_key_list(request.prefix)
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
@@ -109,7 +116,11 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
 
 
 def _readable(authorizer: Authorizer, rows: Iterable[R], key_of: Callable[[R], bytes]) -> Steps[list[R]]:
-    """The rows whose keys a token may read. They are sorted, so one check often covers all rows of a step."""
+    """
+    Return the rows whose keys the token may read, working in steps.
+
+    The rows are sorted. So one check of the prefix that a step's first and last key share often covers all its rows.
+    """
     readable: list[R] = []
     for batch in long_reads.in_steps(rows):
         first, is_full = key_of(batch[0]), len(batch) == long_reads.STEP_ROWS
@@ -123,7 +134,10 @@ def _readable(authorizer: Authorizer, rows: Iterable[R], key_of: Callable[[R], b
 
 
 def _cut_at_separator(names: list[bytes], length: int, separator: bytes) -> Steps[list[bytes]]:
-    """Names cut after the first C{separator} behind their first C{length} bytes, each once."""
+    """
+    Return the names cut after the first C{separator} that follows their first C{length} bytes, without duplicates. This
+    works in steps.
+    """
     unique: dict[bytes, None] = {}
     for batch in long_reads.in_steps(names):
         unique |= cut(batch, length, separator)
@@ -135,8 +149,10 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
     """
     Validate and authorize a KV operation before it is proposed, for single writes and for transactions.
 
-    @param leader: None where nothing is written.
-    @return: False if the key's lock is delayed; lock delays go by the leader's clock, so they are not in the log.
+    @param leader: None if nothing is written, as in a transaction that only reads.
+    @return: False if the operation is a lock that a lock delay forbids: a time after a session's end in which nobody
+        may lock its keys. Lock delays go by the leader's clock, so they are checked here and not when the log is
+        applied.
     @raise InvalidRequest: no key, an unknown verb, or a prefix that Consul's servers would delete differently.
     @raise BadRequest: the key has a dot segment.
     @raise PermissionDenied: the token may not do this.
@@ -181,7 +197,12 @@ def _refuse_dot_segments(key: bytes) -> None:
 
 @write("KVS.Apply", KVSRequest, Command.KVS, refusal="raft apply failed", timer="kvs.apply")
 def apply(store: Store, request: KVSRequest, authorizer: Authorizer, leader: LeaderContext) -> KVSRequest | NoCommit:
-    """Change a key. Returns true, or whether the condition held."""
+    """
+    Validate and authorize a write or deletion of a key, and return the command to commit.
+
+    If a lock delay forbids a lock, nothing is committed, and the reply is false. The command does not contain the
+    request's token.
+    """
     if request.op not in WRITE_VERBS:
         raise InvalidRequest(f"unknown KV operation: {request.op}")
     if not check_verb(store, request.op, request.dir_ent, authorizer, leader):
@@ -201,7 +222,12 @@ def apply(store: Store, request: KVSRequest, authorizer: Authorizer, leader: Lea
 def apply_expiring(
     store: Store, request: ExpiringWriteRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> KVSRequest | NoCommit:
-    """Write a key that the leader deletes after some time. Returns whether the condition held."""
+    """
+    Return the command that writes a key with a time of expiry, at which the leader deletes the key.
+
+    The time is computed here from the request's TTL and the leader's clock, so that all servers store the same. The
+    client's reply says whether the operation's condition held.
+    """
     if request.write.op not in _WITH_EXPIRY:
         raise InvalidRequest(f"a KV operation without expiry: {request.write.op}")
     if request.ttl <= 0:
@@ -215,6 +241,7 @@ def apply_expiring(
 
 
 def _require_expiry(leader: LeaderContext) -> None:
+    """Raise L{NotYetUpgraded} if a server of the datacenter does not support keys that expire."""
     others = leader.expiry.other_servers()
     if others:
         raise NotYetUpgraded(f"{EXPIRY_CONDITION}. These run Consul, or an early release: {', '.join(others)}")
@@ -233,8 +260,11 @@ def apply_keeping_expiry(
     store: Store, request: KeepExpiryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> KVSRequest | NoCommit:
     """
-    Check and set a key, with the time of expiry that a source has now: a renewal does not change the index, so a client
-    cannot know that time. The key keeps its lock index. Returns false also if the source does not exist.
+    Return the command for a check-and-set that gives the key the current time of expiry of the key C{request.source}.
+
+    A client cannot supply that time itself: a renewal does not change the source's index, so the client's copy may be
+    outdated. The written key keeps its lock index. The client's reply is false if the comparison fails, or if the
+    source does not exist.
     """
     if request.write.op != "cas":
         raise BadRequest("ttl_of needs cas")
@@ -254,6 +284,9 @@ def apply_keeping_expiry(
 
 @write("Tombstone.Reap", TombstoneRequest, Command.TOMBSTONE, timer="leader.reapTombstones")
 def reap(store: Store, request: TombstoneRequest, authorizer: Authorizer, leader: LeaderContext) -> TombstoneRequest:
-    """Delete old tombstones. Only the leader itself calls this."""
+    """
+    Authorize and return the command that deletes old tombstones, the records of deleted keys. Only the leader itself
+    calls this.
+    """
     authorizer.require("write", "acl")
     return request
