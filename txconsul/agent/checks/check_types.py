@@ -4,9 +4,14 @@ The check types that run at an interval: the type of a definition, and the objec
 A new built-in type needs:
 
   1. A class in this package that provides C{ICheck}. L{txconsul.agent.checks.ports.TCPCheck} is a short example.
-  2. In this module: a function that makes the check, its row in C{_MAKERS}, and its place among the other types.
+  2. In this module: a function that makes the check, its row in C{_MAKERS}, its row in C{_types_of}, and its place in
+     C{_DISPLAY_ORDER} and C{_RUN_ORDER}.
   3. The fields of its definition in L{txconsul.records.catalog.services} and L{txconsul.records.health}. Their keys in
      configuration files follow from these fields.
+  4. Its name in C{check_problem} of L{txconsul.configuration.definition_validation}, which otherwise refuses the
+     definition, and in C{_INTERVAL_KINDS} of L{txconsul.methods.catalog.registration}, which gives a check in the
+     catalog its type.
+  5. A definition in C{CHECKS} of C{tests/agent/cluster/restarted.py}, since each type is tested across a restart.
 
 Source: Consul's documentation of health checks. If a definition has the fields of several types, the API may show
 another one than is run; both orders are Consul's.

@@ -7,6 +7,9 @@ A new kind needs a row in L{KINDS}, and a record such as this::
         KIND: ClassVar[str] = "example"
         READ: ClassVar[str] = ""  # which permission reads it, and WRITE, which one changes it
 
+        kind: str = ""
+        name: str = ""
+
         def normalize(self) -> ExampleConfigEntry: ...  # with defaults, as it is stored
         def validate(self) -> None: ...  # raises InvalidRequest
 
