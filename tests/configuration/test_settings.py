@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 from typing import Annotated
 
 from tests import ROOT
-from tests.agent.configuring import ConfigurationTestCase
+from tests.agent.configuring import ConfigurationTestCase, host_info
 from tests.generated_pages import settings_tables
 from txconsul.agent.unsupported_settings import keys_without_effect
 from txconsul.configuration.schema import SETTINGS, keys
@@ -88,8 +89,11 @@ class EffectTests(ConfigurationTestCase):
     def test_examplesAreTaken(self) -> None:
         """The document's configurations are ones."""
         examples = re.findall(r"^```hcl\n(.*?)^```", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
-        loaded = [self.load(hcl=example) for example in examples]
-        self.assertEqual([one.bind_address for one in loaded], ["0.0.0.0", "10.1.2.3"])
+        token_file, host = self.write("agent-token", "secret"), host_info()
+        host.environment["POD_NAME"] = "pod-1"
+        examples = [example.replace("/run/secrets/agent-token", os.path.abspath(token_file)) for example in examples]
+        loaded = [self.load("-config-expand", hcl=example, host=host) for example in examples]
+        self.assertEqual([one.bind_address for one in loaded], ["0.0.0.0", "0.0.0.0", "10.1.2.3"])
         self.assertEqual(
             loaded[0].node_meta["note"],
             "After <<-, the indentation of the last line\nis removed from every line.\n",
