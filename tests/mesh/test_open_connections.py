@@ -10,6 +10,7 @@ from typing import Any
 from tests.mesh.envoy_json import envoy_address
 from tests.mesh.harness import Address, MeshTestCase, Service
 from tests.mesh.harness.client import LongRequest
+from tests.mesh.jwt_issuer import Issuer, requiring
 from tests.mesh.pooled_callers import CALLERS, SERVICES, PooledCallers, changes
 from txconsul.xds.envoy_protobuf import URLS
 
@@ -65,9 +66,9 @@ class RulesTests(MeshTestCase):
         self.cluster.allow("web", "db")
         return db, self.cluster.service("web", upstreams=["db"]).upstreams["db"]
 
-    def permit(self, **http: str) -> None:
+    def permit(self, fields: dict[str, Any] | None = None, /, **http: str) -> None:
         sources = [{"Name": "web", "Permissions": [{"Action": "allow", "HTTP": http}]}]
-        self.cluster.write(Kind="service-intentions", Name="db", Sources=sources)
+        self.cluster.write(Kind="service-intentions", Name="db", Sources=sources, **fields or {})
 
     def test_statistics(self) -> None:
         """Allowed and denied requests are counted under the names that they have with rules in the listener."""
@@ -89,6 +90,16 @@ class RulesTests(MeshTestCase):
         self.assertEventually(lambda: upstream.get("/a/..%2Fb").status, 200)
         self.permit(PathPrefix="/")
         self.assertEventually(lambda: [upstream.get(path).status for path in ("/a", "/a/..%2Fb")], [200, 403])
+
+    def test_dotSegmentsOnOldChain(self) -> None:
+        """A permission that comes with a first JWT requirement cannot be evaded on a connection from before."""
+        db, upstream = self.start()
+        db.start_envoy(drains=False)
+        self.assertEventually(lambda: upstream.get("/admin").status, 200)
+        self.cluster.write(Kind="jwt-provider", Name="login", JSONWebKeySet=Issuer().local)
+        self.permit(requiring("login"), PathPrefix="/public")
+        paths = ("/public", "/admin", "/public/..;/admin")
+        self.assertEventually(lambda: [upstream.get(path).status for path in paths], [200, 403, 403])
 
     def test_rejected(self) -> None:
         """While Envoy rejects the rules, it denies all requests. The next valid ones apply."""

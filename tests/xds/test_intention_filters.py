@@ -152,12 +152,12 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual(self.allowed(old, token="login"), ["web"])
 
     def test_removedPeer(self) -> None:
-        """A peer's denied service stays denied on a chain that accepts its certificate, if the default is to allow."""
+        """A removed peer is denied on a chain that accepts its certificate, also if the default is to allow."""
         denied = sidecar(Intention(source_name="web", source_peer="far", action="deny"), peers=[PEER])
         denied = replace(denied, proxy=replace(denied.proxy, options=replace(denied.proxy.options, default_allow=True)))
         old = self.configure(denied)
         self.configure(replace(denied, peers=()))
-        self.assertEqual(self.allowed(old, domain=PEER.trust_domain), ["shop"])
+        self.assertEqual((self.allowed(old, domain=PEER.trust_domain), self.allowed(old)), ([], ["shop", "web"]))
 
     def test_otherProtocol(self) -> None:
         """A deny reaches the HTTP chain of a service that has become a TCP service."""

@@ -6,13 +6,12 @@ keeps its old connection open, and that counts against the limits of each gatewa
 twice after a failure: soon, and once more in case the gateway has heard of it later.
 
 Envoy opens new connections when a cluster changes, and completes the requests on the old ones. So a replacement is a
-new value in the cluster's metadata. The last value names the healthy instances. A restarted agent therefore sends the
-value that Envoy has, unless the instances have changed.
+new value in the cluster's metadata. Each new stream, as after a restart of the agent, begins with a replacement, since
+an instance may have failed or gone while Envoy had no stream.
 """
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import dataclass
 from math import inf
 
@@ -36,38 +35,34 @@ class _Renewal:
     The state of one cluster.
 
     @ivar healthy: the healthy instances behind its gateways.
-    @ivar value: what its metadata has now.
+    @ivar replaced_at: the time of the last replacement, which is also the value in its metadata.
     @ivar encoded: the version of the cluster without that value, and the cluster with it.
     """
 
     healthy: frozenset[str]
-    value: str
+    replaced_at: float
     failed_at: float = -inf
-    replaced_at: float = -inf
     due_at: float = inf
     encoded: tuple[str, Resource] | None = None
 
     def update(self, healthy: frozenset[str], now: float) -> None:
         """Note the healthy instances, and change the value if a replacement is due."""
         if healthy is not self.healthy and not healthy >= self.healthy:
-            self.failed_at = now
-            self.due_at = min(self.due_at, max(now + FIRST_SECONDS, self.replaced_at + INTERVAL_SECONDS))
+            earliest = self.replaced_at + INTERVAL_SECONDS if self.failed_at > -inf else now
+            self.failed_at, self.due_at = now, min(self.due_at, max(now + FIRST_SECONDS, earliest))
         self.healthy = healthy
         if now >= self.due_at:
             is_last = now >= self.failed_at + INTERVAL_SECONDS
-            self.value, self.encoded = _digest(healthy) if is_last else f"at {now}", None
-            self.replaced_at, self.due_at = now, inf if is_last else now + INTERVAL_SECONDS
+            self.replaced_at, self.encoded = now, None
+            self.due_at = inf if is_last else now + INTERVAL_SECONDS
 
     def with_value(self, cluster: Resource) -> Resource:
         """Return the cluster with the value in its metadata. Protobuf merges the appended field with a user's own."""
         if self.encoded is None or self.encoded[0] != cluster.version:
-            field = encode_message("Cluster", metadata={"filter_metadata": {"txconsul": {"connections": self.value}}})
+            value = {"txconsul": {"connections_since": self.replaced_at}}
+            field = encode_message("Cluster", metadata={"filter_metadata": value})
             self.encoded = cluster.version, cluster.with_content(resource_content(cluster) + field)
         return self.encoded[1]
-
-
-def _digest(instances: frozenset[str]) -> str:
-    return hashlib.blake2b("\n".join(sorted(instances)).encode(errors="replace"), digest_size=8).hexdigest()
 
 
 class ConnectionRenewals:
@@ -81,7 +76,7 @@ class ConnectionRenewals:
         earlier, self._renewals, changed = self._renewals, {}, {}
         for name, cluster in resources[CLUSTER].items():
             if (healthy := cluster.healthy_behind) is not None:
-                renewal = self._renewals[name] = earlier.get(name) or _Renewal(healthy, _digest(healthy))
+                renewal = self._renewals[name] = earlier.get(name) or _Renewal(healthy, now)
                 renewal.update(healthy, now)
                 changed[name] = renewal.with_value(cluster)
         return {**resources, CLUSTER: {**resources[CLUSTER], **changed}} if changed else resources

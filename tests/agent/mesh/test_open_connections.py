@@ -123,12 +123,12 @@ class KeptClusterTests(SynchronousTestCase):
 class RenewalTests(MeshTestCase):
     """The sidecar calls two instances of a gRPC service in C{dc2}, through a mesh gateway."""
 
-    def prepare(self, protocol: str = "grpc", rules: str = "") -> None:
+    def prepare(self, protocol: str = "grpc", rules: str = "", mode: str = "remote") -> None:
         """Connect an Envoy. @param rules: those of its token, if ACLs are to be enabled."""
         acl = {"acl": {**ACL, "tokens": {**ACL["tokens"], "replication": SECRET}}} if rules else {}
         self.start(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1", **acl)
         self.cluster.advance(5)
-        self.write("proxy-defaults", "global", Config={"protocol": protocol}, MeshGateway={"Mode": "remote"})
+        self.write("proxy-defaults", "global", Config={"protocol": protocol}, MeshGateway={"Mode": mode})
         self.write("service-resolver", "far", Redirect={"Service": "api", "Datacenter": "dc2"})
         gateway = {"Service": "mesh-gateway", "Kind": "mesh-gateway", "Port": 1}
         self.register("10.7.0.9", Service=gateway)
@@ -190,15 +190,18 @@ class RenewalTests(MeshTestCase):
         self.assertEqual(count, 3)
 
     def test_newStream(self) -> None:
-        """A new stream, as after a restart of the agent, has the same clusters unless an instance has failed since."""
+        """A new stream replaces them, since an instance that joined the old one may have gone meanwhile."""
         self.prepare()
-        self.set_instance("10.7.0.1", "critical")
-        self.cluster.advance(35)
+        self.set_instance("10.7.0.3", "passing")
         self.disconnect()
-        is_same = self.connect()[0].has[CLUSTER] == self.envoy.has[CLUSTER]
-        self.disconnect()
-        self.set_instance("10.7.0.2", "critical")
-        self.assertEqual((is_same, self.connect()[0].has[CLUSTER] == self.envoy.has[CLUSTER]), (True, False))
+        self.ask("PUT", "catalog/deregister", {"Datacenter": "dc2", "Node": "10.7.0.3"})
+        self.assertNotEqual(self.connect()[0].has[CLUSTER], self.envoy.has[CLUSTER])
+
+    def test_remoteGateway(self) -> None:
+        """Behind a local gateway, they are also replaced after a gateway of the other datacenter has failed."""
+        self.prepare(mode="local")
+        self.register("10.7.0.9", Check={"Name": "up", "Status": "critical"})
+        self.assertEqual(len(self.replacements(25)), 1)
 
     def test_http1(self) -> None:
         """HTTP/1.1 keeps the regular replacement, and a failure changes no cluster."""

@@ -121,11 +121,23 @@ def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str,
     else:
         behind = known_instances(queries, target.service, target.subset, target.datacenter)
         instances = _gateways(queries, here if mode == "local" else target.datacenter, behind, target.datacenter)
-        if protocol in ("http2", "grpc") and behind is not None and not behind.may_be_incomplete:
-            healthy_behind = behind.healthy_addresses()
+        if protocol in ("http2", "grpc"):
+            healthy_behind = _healthy_behind(queries, target, behind)
     if target.prioritize_by_locality is not None and target.prioritize_by_locality.mode == FAILOVER:
         instances = replace(instances, near=queries.locality)
     return replace(service_target(trust_domain, target, instances), healthy_behind=healthy_behind)
+
+
+def _healthy_behind(queries: Queries, target: DiscoveryTarget, behind: Instances | None) -> frozenset[str] | None:
+    """
+    Return the healthy instances behind the first gateways on the way to a target; None if they are not all known.
+
+    Behind local gateways, those of the target's datacenter count too, since a connection also stays with one of them.
+    """
+    if behind is None or behind.may_be_incomplete:
+        return None
+    remote = mesh_gateways(queries, target.datacenter) if target.mesh_gateway.mode == "local" else ()
+    return None if remote is None else behind.healthy_addresses() | Instances(nodes=remote).healthy_addresses()
 
 
 def _gateways(queries: Queries, datacenter: str, behind: Instances | None, last: str = "") -> Instances:

@@ -149,6 +149,7 @@ class XDSStream:
         self._rate.withdraw(self._update)
         for timer in (self._waiting, self._resuming, self._loading, self._changing, self._authorizing):
             cancel(timer)
+        self._changing = None  # one that has fired still refers to this object
         if self._updating is not None:
             self._updating.cancel()
         if self._has_taken_over:

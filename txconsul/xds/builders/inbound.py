@@ -32,7 +32,7 @@ from txconsul.xds.builders.intention_filters import (
 )
 from txconsul.xds.builders.jwt_providers import JWTProviders, add_jwt_providers, jwt_filters
 from txconsul.xds.builders.path_normalization import mesh_normalization, normalizes_paths
-from txconsul.xds.builders.rbac import denial_reason, rbac_rules, without_requirements
+from txconsul.xds.builders.rbac import denial_reason, denying_other_domains, rbac_rules, without_requirements
 from txconsul.xds.builders.secrets import add_roots, downstream_tls
 from txconsul.xds.envoy_protobuf import Message, encode
 from txconsul.xds.output import Output
@@ -147,7 +147,11 @@ def add_rules_of_old_chain(out: Output, chain: ChainFeatures, inbound: Inbound) 
     else:
         keeps_permissions = chain.normalization == current.normalization
         intentions = [without_requirements(one, keeps_permissions=keeps_permissions) for one in inbound.intentions]
-        add_later_denies(out, chain, _rules(out, replace(inbound, intentions=intentions), {}, is_http=True))
+        relaxed = replace(inbound, intentions=intentions)
+        rules = _rules(out, relaxed, {}, is_http=True)
+        if chain.peers and out.options.default_allow:  # no rule names a peer that has been removed
+            rules = denying_other_domains(rules, [out.options.trust_domain, *inbound.peers.values()])
+        add_later_denies(out, chain, rules, has_permissions=relaxed.has_permissions)
     return True
 
 

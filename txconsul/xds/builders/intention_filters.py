@@ -39,8 +39,9 @@ HttpRBAC: 2 shadow_rules Rules, 3 shadow_rules_stat_prefix
 RBAC = "envoy.filters.http.rbac"
 #: The first words of the names of a chain's two resources.
 _INTENTIONS, _LATER_DENIES = "intentions", "later_denies"
-#: Rules with permissions write their result under this word, which turns on the filter for dot segments.
-_PERMISSIONS = "permissions"
+#: Rules write their result under that word, but those with permissions under another. That turns on the filter for dot
+#: segments.
+_WITH_PERMISSIONS = {_INTENTIONS: "permissions", _LATER_DENIES: "later_permissions"}
 _ALLOW_ALL: Message = {"action": "DENY"}
 _DENY_ALL: Message = {"action": "ALLOW"}
 
@@ -51,16 +52,15 @@ def _allowed_by(word: str) -> Message:
 
 
 _ALLOWED = {
-    "and_ids": {
-        "ids": [{"or_ids": {"ids": [_allowed_by(_INTENTIONS), _allowed_by(_PERMISSIONS)]}}, _allowed_by(_LATER_DENIES)]
-    }
+    "and_ids": {"ids": [{"or_ids": {"ids": [*map(_allowed_by, words)]}} for words in _WITH_PERMISSIONS.items()]}
 }
+_ALLOWED_WITHOUT_PERMISSIONS = {"and_ids": {"ids": [*map(_allowed_by, _WITH_PERMISSIONS)]}}
 _POLICIES = {"consul-intentions": {"permissions": [{"any": True}], "principals": [_ALLOWED]}}
 _ENFORCE = prebuilt(
     "HttpFilter", {"name": RBAC, "typed_config": typed("HttpRBAC", rules={"action": "ALLOW", "policies": _POLICIES})}
 )
 #: Denies paths that could evade permissions. Each chain with normalization has it, even before the first permission.
-GUARD_PERMISSIONS = prebuilt("HttpFilter", dot_segment_filter({"not_id": _allowed_by(_INTENTIONS)}))
+GUARD_PERMISSIONS = prebuilt("HttpFilter", dot_segment_filter({"not_id": _ALLOWED_WITHOUT_PERMISSIONS}))
 #: A new listener waits for its resources without a time limit. If one is removed, its filter writes no result.
 _SOURCE = prebuilt(
     "ExtensionConfigSource",
@@ -133,17 +133,20 @@ def start_of_filter(filters: list[Message], position: int) -> int:
 
 def add_rules(out: Output, chain: ChainFeatures, rules: Message, *, has_permissions: bool) -> None:
     """Add the resources for a chain that can enforce these rules."""
-    _add_resource(out, chain.resource_name(_INTENTIONS), _PERMISSIONS if has_permissions else _INTENTIONS, rules)
-    _add_resource(out, chain.resource_name(_LATER_DENIES), _LATER_DENIES, _ALLOW_ALL)
+    _add_resource(out, chain, _INTENTIONS, rules, has_permissions)
+    _add_resource(out, chain, _LATER_DENIES, _ALLOW_ALL, False)
 
 
-def add_later_denies(out: Output, chain: ChainFeatures, rules: Message = _DENY_ALL) -> None:
+def add_later_denies(
+    out: Output, chain: ChainFeatures, rules: Message = _DENY_ALL, *, has_permissions: bool = False
+) -> None:
     """Let an old chain keep its last rules, and also deny all that these rules deny."""
     out.keep(FILTER, chain.resource_name(_INTENTIONS))
-    _add_resource(out, chain.resource_name(_LATER_DENIES), _LATER_DENIES, rules)
+    _add_resource(out, chain, _LATER_DENIES, rules, has_permissions)
 
 
-def _add_resource(out: Output, name: str, word: str, rules: Message) -> None:
-    config = typed("HttpRBAC", shadow_rules=rules, shadow_rules_stat_prefix=f"{word}_")
+def _add_resource(out: Output, chain: ChainFeatures, word: str, rules: Message, has_permissions: bool) -> None:
+    name, result = chain.resource_name(word), _WITH_PERMISSIONS[word] if has_permissions else word
+    config = typed("HttpRBAC", shadow_rules=rules, shadow_rules_stat_prefix=f"{result}_")
     # An error must be raised here, and cost the chain. A listener would wait for ever for a resource that is left out.
     out.add(FILTER, prebuilt("FilterConfig", {"name": name, "typed_config": config}), authorizes=True)

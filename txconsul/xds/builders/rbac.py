@@ -90,6 +90,13 @@ def rbac_rules(
     return {"action": exception_action.upper(), "policies": policies}
 
 
+def denying_other_domains(rules: Message, trust_domains: Sequence[str]) -> Message:
+    """Return rules with the action C{DENY} that also deny each certificate from outside these trust domains."""
+    known = [{"authenticated": {"principal_name": {"prefix": f"spiffe://{domain}/"}}} for domain in trust_domains]
+    policy = {"permissions": [{"any": True}], "principals": [{"not_id": {"or_ids": {"ids": known}}}]}
+    return {**rules, "policies": {**rules["policies"], "other-trust-domains": policy}}
+
+
 def denies_gateways(intentions: Sequence[Intention], *, has_peers: bool) -> bool:
     """Whether a mesh gateway could hide a caller that is denied. Its own certificate matches no intention."""
     return any(_is_restriction(one) for one in intentions if has_peers or one.source_peer)
