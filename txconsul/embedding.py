@@ -52,11 +52,12 @@ from txconsul.system.ports import PortReservation
 
 __all__ = ["AgentService", "make_agent"]
 
-#: Settings of the log's output, which belongs to the application.
+#: The settings for the log's output. An embedded agent does not use them for that, since the application sets up the
+#: log.
 _LOG_KEYS = ("enable_syslog", "log_file", "log_json", "log_level")
 #: The keys of the block C{ports} that are listeners.
 _LISTENERS = ("http", "https", "dns", "grpc", "grpc_tls", "server", "serf_lan", "serf_wan")
-#: The most seconds for which a stop waits for the end of the application's registrations.
+#: The most seconds that a stop waits for the application's services to be deregistered.
 _DEREGISTER_SECONDS = 10
 
 _log = Logger("txconsul.agent")
@@ -73,21 +74,25 @@ def make_agent(
 ) -> AgentService:
     """
     Validate a configuration as C{txconsul agent} does, and return an agent that is not started yet. This creates the
-    data directory, and nothing listens yet.
+    data directory, but opens no listener.
 
-    The agent leaves the process as it is: signal handlers, log observers, the garbage collector, the limit of open
-    files and the reactor's clock. It does not notify systemd, and stops the reactor only with C{ends_process}.
+    The agent does not change what belongs to the whole process: signal handlers, log observers, the garbage collector,
+    the limit of open files and the reactor's clock. It does not notify systemd, and stops the reactor only with
+    C{ends_process}.
 
-    @param configuration: keys and values as in a configuration file in JSON. Paths may be C{os.PathLike}. It counts as
-        the last file. Only here, a port may be C{"free"}; see L{AgentService.addresses}.
-    @param flags: those of C{txconsul agent}, such as C{["-dev"]} or C{["-config-dir", "/etc/consul.d"]}.
-    @param plugins: objects that provide interfaces of plugins. The configuration selects them by their names. They need
-        not be installed, and come before installed ones with the same name.
-    @param network: replaces the operating system's sockets, for everything that the agent does. Its clock becomes the
-        agent's, and must be monotonic. The agent closes its ports on it, and nothing else.
+    @param configuration: keys and values as in a configuration file in JSON. They override the configuration files that
+        C{flags} name. Paths may be C{os.PathLike}. Unlike in a file, a port may be C{"free"}: the system then chooses
+        an unused port, which L{AgentService.addresses} shows.
+    @param flags: command-line flags of C{txconsul agent}, such as C{["-dev"]} or C{["-config-dir", "/etc/consul.d"]}.
+    @param plugins: objects that each provide a plugin interface, such as C{ICAProvider}. The configuration selects a
+        plugin by its name. These plugins need not be installed, and are preferred to installed ones with the same name.
+    @param network: an object through which the agent listens and connects, instead of the operating system's sockets.
+        The agent uses the network's clock, which must be monotonic. When the agent stops, it closes the ports that it
+        has opened there, and leaves the network itself open.
     @param reactor: by default the global one. It must support threads and C{IReactorFDSet}.
-    @param ends_process: stop the reactor when the agent has stopped. After an error, the process then exits with status
-        1, without its exit handlers. So does the command C{twistd} if the agent of its daemon cannot start.
+    @param ends_process: whether to stop the reactor when the agent has stopped. If an error has stopped the agent, the
+        process then exits with status 1, without running its exit handlers. If the process is a daemon of C{twistd} and
+        the agent cannot start, the C{twistd} command that has launched the daemon also exits with status 1.
     @raise ConfigurationError: the configuration, a flag, a plugin or the network cannot be used.
     """
     reactor = global_reactor() if reactor is None else reactor
@@ -101,6 +106,12 @@ def make_agent(
         raise ConfigurationError(f"invalid configuration: {error}") from None
 
     def read(received: Mapping[str, object] = {}) -> AgentConfiguration:
+        """
+        Load and validate the configuration. The agent calls this again for each reload.
+
+        @param received: the settings that the servers have sent, if the agent gets its configuration from them
+            (C{auto_config}).
+        """
         loaded = load(parsed_flags, settings=settings, received=received, for_start=True, plugins=plugins)
         return validate_configuration(loaded, reactor)
 
@@ -109,9 +120,10 @@ def make_agent(
 
 class _FreePorts:
     """
-    The ports that the system has chosen for an agent. They are needed before it listens, since it advertises them.
+    Unused ports that the system has chosen for an agent, reserved so that no other program takes them. The agent cannot
+    simply listen on port 0, because it needs the numbers earlier, to advertise them to other agents.
 
-    @ivar release: ends the reservation of the ports. That also happens when this object is garbage collected.
+    @ivar release: a function that ends the reservations. They also end when this object is garbage collected.
     """
 
     def __init__(self) -> None:
@@ -119,10 +131,14 @@ class _FreePorts:
         self.release = weakref.finalize(self, self._reserved.close)
 
     def _reserve(self) -> int:
+        """Reserve an unused port until C{release} is called, and return its number."""
         return self._reserved.enter_context(closing(PortReservation(""))).number
 
     def fill_in(self, configuration: Mapping[str, object]) -> dict[str, object]:
-        """Return a configuration with a free port for each C{"free"} in C{ports}, and in C{tcp:0} of C{addresses}."""
+        """
+        Return a copy of a configuration with reserved port numbers filled in. One replaces each value C{"free"} in the
+        block C{ports}, and each port 0 of an endpoint string such as C{tcp:0} in the block C{addresses}.
+        """
         filled = dict(configuration)
         if isinstance(ports := filled.get("ports"), Mapping):
             free = [name for name in _LISTENERS if ports.get(name) == "free"]
@@ -154,9 +170,10 @@ def _verify_arguments(configuration: object, flags: object, plugins: Iterable[ob
 
 def _verify_plugin(plugin: object) -> None:
     """
-    Raise L{ConfigurationError} unless an object correctly provides one of the plugin interfaces. No setting could
-    select any other object, so the agent would silently run without it.
+    Raise L{ConfigurationError} unless an object correctly provides one of the plugin interfaces. Without this check,
+    the agent would silently ignore an object that provides none of them.
     """
+    # That module has one PluginKind for each plugin interface.
     kinds = [kind for kind in vars(plugin_kinds).values() if isinstance(kind, plugin_kinds.PluginKind)]
     own_kinds = [kind for kind in kinds if kind.interface.providedBy(plugin)]
     if not own_kinds:
@@ -184,15 +201,23 @@ class AgentService(Service):
     """
     An agent as an C{IService}; L{make_agent} creates it. Call its methods in the reactor's thread.
 
-    If the agent fails or leaves, the service stops by itself; see L{when_stopped}. After a stop it can be started
-    again. Cancelling one of its Deferreds has no effect on the agent. Tasks of asyncio can await them in the event
-    loop of the agent's reactor; in another loop, that raises C{RuntimeError}.
+    If the agent fails or leaves the cluster, the service stops by itself; see L{when_stopped}. After a stop it can be
+    started again.
+
+    The methods return their Deferreds as C{ReactorResult}, a subclass that tasks of asyncio can await too. Such a task
+    must run in the event loop of the agent's reactor, or it gets a C{RuntimeError}. Cancelling one of these Deferreds
+    has no effect on the agent.
+
+    @ivar _run: the current run of the agent, from one start to its stop. Each restart gets a new one.
+    @ivar _read: loads and validates the configuration, and returns it.
+    @ivar _free_ports: the reservations of the ports that were configured as C{"free"}.
+    @ivar _ends_process: whether the reactor stops when the agent has stopped.
     """
 
     def __init__(
         self, read: Reread, reactor: Any, network: INetwork | None, free_ports: _FreePorts, ends_process: bool
     ) -> None:
-        """Use L{make_agent} instead."""
+        """Read the configuration, and prepare the first run. Applications call L{make_agent} instead."""
         self._read = read
         self._reactor = reactor
         self._network = network
@@ -206,8 +231,10 @@ class AgentService(Service):
         """
         The configured addresses on which the agent listens, such as C{{"http": ["127.0.0.1:8500"], ...}}. The keys are
         those of the block C{ports}: C{http}, C{https}, C{dns}, C{grpc}, C{grpc_tls}, C{server}, C{serf_lan} and
-        C{serf_wan}. A disabled port has an empty list. A Unix socket is given by its path. For a free port,
-        this has the one that was chosen, also before the start; it stays the same after a reload or a restart.
+        C{serf_wan}. C{server} is the port for RPC and Raft, and the last two are those of LAN and WAN gossip.
+
+        A disabled port has an empty list. A Unix socket is given by its path. A port that was configured as C{"free"}
+        appears with its chosen number, even before the start. That number stays the same after a reload or a restart.
         """
         configuration = self._configuration
         wan = configuration.serf_wan_bind
@@ -224,16 +251,19 @@ class AgentService(Service):
         return {name: [str(address) for address in addresses[name]] for name in addresses}
 
     def privilegedStartService(self) -> None:
-        """Give a new data directory to the user that C{twistd} switches to."""
+        """
+        Change the owner of a new data directory to the user that C{twistd} will switch to. L{make_agent} has created
+        that directory as root.
+        """
         give_to_user(self._configuration.data_dir)
 
     def startService(self) -> None:
         """
-        Lock and read the data directory, which blocks, and start the agent. An error is logged, and reported by
-        L{when_ready} and L{when_stopped}.
+        Lock and read the data directory, which blocks, and start the agent. An error in these steps is not raised: it
+        is logged, and the Deferreds of L{when_ready} and L{when_stopped} fail with it.
 
         @raise RuntimeError: the agent is running, or its stop is not complete.
-        @raise ConfigurationError: the configuration is read again, as after a stop, and it has become invalid.
+        @raise ConfigurationError: the configuration was read again, as it is for each restart, and has become invalid.
         """
         if self._run.is_over:
             self._configuration = self._read()
@@ -241,13 +271,17 @@ class AgentService(Service):
         elif self._run.has_started:
             raise RuntimeError("the agent is still running")
         elif not self._configuration.is_secured and _looks_secured(self._configuration.data_dir):
-            self._configuration = self._read()  # after twistd --rundir, a relative path names another directory
+            # The data directory is that of an agent of a secured cluster, but the configuration does not say so.
+            # It was read too early: after twistd --rundir, a relative path names another directory.
+            self._configuration = self._read()
         super().startService()
+        # `origins` has the keys that a file, a flag or the application has set.
         if ignored := [key for key in _LOG_KEYS if key in self._configuration.origins]:
             _log.warn(
                 "The application decides about the log's output; not used for it: {keys}", keys=", ".join(ignored)
             )
         if self._ends_process:
+            # If this is a daemon of twistd, the command that has launched it waits for started() or fail().
             status = process_status(self._reactor)
             status.starting()
             self.when_listening().addCallbacks(lambda _: status.started(), lambda _: None)
@@ -258,11 +292,14 @@ class AgentService(Service):
 
     def stopService(self) -> Deferred[None]:
         """
-        Stop as at SIGTERM: with C{leave_on_terminate}, the default of client agents, the agent leaves first.
-        Before that, what clients in this process have registered at the agent is deregistered, until its next start.
+        Stop the agent as SIGTERM would.
 
-        @return: a Deferred firing when its ports, connections, threads, timers and data directory are released. It
-            does not fail.
+        First, the services that this process has registered at the agent with the Python client's C{Registration} are
+        deregistered. They are registered again at the next start. Then the agent leaves the cluster if it has the
+        setting C{leave_on_terminate}, which is the default of client agents.
+
+        @return: a Deferred firing when the agent's ports, connections, threads, timers and data directory are released.
+            It does not fail.
         """
         stopped = ReactorResult(self._run.stopped.wait().addErrback(lambda _: None), self._reactor)
         self._run.terminate()
@@ -272,7 +309,8 @@ class AgentService(Service):
         """
         Leave the cluster as C{txconsul leave} does, and stop.
 
-        @return: the same as L{when_stopped}.
+        @return: a Deferred firing when the agent has stopped. If an error has ended the agent, it fails with that
+            error.
         """
         stopped = self.when_stopped()
         self._run.leave()
@@ -294,14 +332,15 @@ class AgentService(Service):
         """
         Wait until all ports are open.
 
-        @return: a Deferred firing when all ports are open. It fails like that of L{when_ready}.
+        @return: a Deferred firing when all ports are open. If the agent stops before that, it fails with the agent's
+            error, or else with L{Unavailable<txconsul.errors.Unavailable>}.
         """
         return ReactorResult(self._run.listening.wait(), self._reactor)
 
     def when_ready(self) -> Deferred[None]:
         """
-        Wait until all ports are open, and a server knows a leader or a client agent has found a server. There is no
-        timeout.
+        Wait until the agent is ready. A server is ready when its ports are open and it knows a leader. A client agent
+        is ready when its ports are open and it has found a server. There is no timeout.
 
         @return: a Deferred. If the agent stops before that, it fails with the agent's error, or else with
             L{Unavailable<txconsul.errors.Unavailable>}.
@@ -318,14 +357,22 @@ class AgentService(Service):
         return ReactorResult(self._run.stopped.wait(), self._reactor)
 
     def _on_stopping(self) -> None:
+        """
+        Mark this service as not running, and end the reservations of its ports. The run calls this when a stop begins.
+        """
         super().stopService()
         self._free_ports.release()
 
 
 def _looks_secured(data_dir: str) -> bool:
-    """Return whether a secured agent may have used a data directory."""
+    """
+    Return whether a data directory shows signs of use by an agent of a secured cluster, in which each agent has a key
+    and a certificate of its own.
+    """
     if not data_dir:
         return False
+    # The protection file records which security settings were in effect at earlier starts. In a secured cluster, it has
+    # the fingerprint of the agent's key.
     with suppress(OSError):
         if (record := decode_record(Path(data_dir, PROTECTION_FILE).read_bytes())) and record.secured_key:
             return True
@@ -333,7 +380,10 @@ def _looks_secured(data_dir: str) -> bool:
 
 
 def _client_addresses(configuration: AgentConfiguration) -> set[str]:
-    """Return the addresses by which a client in this process may name the agent."""
+    """
+    Return each C{host:port} and socket path that a Python client in this process may use for the agent's HTTP API. They
+    tell which of the process's registrations were made at this agent.
+    """
     addresses: set[str] = set()
     for address in (*configuration.http_addresses, *configuration.https_addresses):
         hosts = {address.host}
@@ -377,14 +427,30 @@ class _Outcome:
 
 class _Run:
     """
-    One agent, from its start to its stop. What the agent reports is handled in the next turn, so that no code of the
-    application, and no stop, runs in the middle of the agent's own work.
+    One run of an embedded agent, from its start to its stop.
+
+    What the agent reports is handled in the next turn of the reactor. So neither the application's callbacks nor a stop
+    run in the middle of the agent's own work.
+
+    @ivar listening: fires when the agent's ports are open.
+    @ivar ready: fires when the agent also knows a leader or, as a client agent, has found a server.
+    @ivar stopped: fires when the stop is complete. It fails if an error has caused the stop.
+    @ivar agent: None until the agent is built, and again from its stop on.
+    @ivar is_over: whether the stop is complete.
+    @ivar _service: starts and stops the agent. It can exist before the agent does: with C{auto_config}, it first
+        fetches the configuration from the servers.
+    @ivar _on_stopping: tells the L{AgentService} that a stop has begun.
+    @ivar _reactor: the agent's own reactor, which runs within the application's. None before the start.
+    @ivar _failure: the first error of this run.
+    @ivar _addresses: the addresses of the agent's HTTP API. They tell which of the services that this process has
+        registered with the Python client's C{Registration} belong to this agent.
+    @ivar _is_terminating: whether L{terminate} was called. The agent may still be deregistering services or leaving.
+    @ivar _is_stopping: whether the stop itself has begun.
     """
 
     def __init__(self, on_stopping: Callable[[], object]) -> None:
         self.listening, self.ready, self.stopped = _Outcome(), _Outcome(), _Outcome()
         self.agent: Agent | None = None
-        #: Starts and stops the agent. With auto_config, it exists before the agent does.
         self._service: Service | None = None
         self.is_over = False
         self._on_stopping = on_stopping
@@ -395,6 +461,7 @@ class _Run:
 
     @property
     def has_started(self) -> bool:
+        """Whether L{start} has been called. This stays true after the stop."""
         return self._reactor is not None
 
     def start(
@@ -407,9 +474,14 @@ class _Run:
         """
         Build the agent and start it. It gets a L{NestedReactor} of its own, which is closed when the agent stops. An
         error is reported through C{stopped}, and not raised.
+
+        @param reread: reads the configuration again, for a reload.
+        @param outer: the application's reactor.
+        @param network: None for the operating system's sockets.
         """
         self._reactor = reactor = NestedReactor(outer)
         self._addresses = _client_addresses(configuration)
+        # When the ports are open, register again the application's services that an earlier stop has deregistered.
         self.listening.wait().addCallbacks(lambda _: resume_blocks(Registration, self._addresses), lambda _: None)
         network = DirectNetwork(reactor) if network is None else network
         try:
@@ -417,6 +489,7 @@ class _Run:
                 configuration,
                 reactor,
                 network,
+                # An environment that leaves the settings of the application's process unchanged.
                 shared_process(),
                 self._on_failure,
                 self._stop,
@@ -448,13 +521,17 @@ class _Run:
         self._after_deregistering(self._terminate)
 
     def leave(self) -> None:
+        """Deregister the application's services, leave the cluster, and then stop."""
         self._after_deregistering(self._leave)
 
     def _after_deregistering(self, function: Callable[[], None]) -> None:
         """
         Deregister the services that clients in this process have registered at the agent, and then call C{function}.
-        Otherwise the agent would restore them as passing at its next start.
+
+        Without this step, the agent would restore these services at its next start, and report them as healthy. If the
+        step fails or takes longer than L{_DEREGISTER_SECONDS}, C{function} is called all the same.
         """
+        # suspend_blocks returns one task for each registration at these addresses, which deregisters its service.
         tasks = [] if self._serving_agent() is None else suspend_blocks(Registration, self._addresses)
         ended = DeferredList([AwaitableResult(task) for task in tasks], consumeErrors=True)
         if self._reactor is not None and not ended.called:
@@ -464,6 +541,7 @@ class _Run:
     def _terminate(self) -> None:
         """Leave the cluster if the configuration asks for that at SIGTERM, and then stop."""
         agent = self._serving_agent()
+        # leave_at returns a Deferred of the leave, or None if the agent is not to leave at this signal.
         left = None if agent is None else agent.leaving.leave_at(signal.SIGTERM)
         if left is None:
             self._stop()
@@ -479,7 +557,7 @@ class _Run:
             agent.leaving.leave()
 
     def _serving_agent(self) -> Agent | None:
-        """The agent, if it has completed its start and does not stop."""
+        """Return the agent if its ports are open and its stop has not begun, and otherwise None."""
         return self.agent if self.listening.has_fired and not self._is_stopping else None
 
     def _on_failure(self, reason: Failure) -> None:
@@ -496,6 +574,7 @@ class _Run:
         self._is_stopping = True
         self._on_stopping()
         if self._reactor is None:
+            # The agent was never started, so there is nothing to release.
             self._report_stop()
         else:
             self._reactor.callLater(0, Deferred.fromCoroutine, self._release(self._reactor))

@@ -1,9 +1,11 @@
 """
-The hierarchy of errors.
+The hierarchy of errors, and functions that format and classify errors.
 
-L{RequestRefused} is an error of the client, L{PeerMisbehaved} of a remote server or client, L{Unavailable} is
-temporary, and L{Corrupt} is an error of this server, which stops. C{status} is the HTTP status, C{str(error)} the text
-that clients get.
+L{RequestRefused} is a mistake of the client. L{PeerMisbehaved} is a violation of the protocol by the other side of a
+connection. L{Unavailable} is temporary. L{Corrupt} means damaged data at this server, which then stops.
+
+An error's C{status} is its HTTP status, and C{str(error)} is the text that clients get. An error from another agent
+arrives only as text, so some functions here recognize errors by their texts.
 """
 
 from __future__ import annotations
@@ -28,7 +30,8 @@ _SECRETS = "|".join(
 
 def mask_secrets(text: str) -> str:
     """
-    Replace what looks like a secret in a message that quotes a user's input. It may have been given in a wrong place.
+    Hide what looks like a token or a key in a message that quotes a user's input. The user may have put a secret in a
+    wrong place, for example where a file name was expected.
 
     >>> mask_secrets("open 7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a: no such file")
     'open 7d1c...(hidden): no such file'
@@ -38,7 +41,7 @@ def mask_secrets(text: str) -> str:
 
 def several(problems: Sequence[str]) -> str:
     """
-    Join several errors to one text, in the format of go-multierror.
+    Join several error messages into one text, in the format of the Go library go-multierror, which Consul uses.
 
     >>> several(["a", "b"])
     '2 errors occurred:\\n\\t* a\\n\\t* b\\n\\n'
@@ -51,9 +54,12 @@ class TxconsulError(Exception):
     """
     The base of all errors that this program raises deliberately.
 
-    @ivar is_fault: the doctor counts a request that fails with it. That is not so for a caller's own mistake, nor for
-        a missing leader, server or datacenter, which its probes find.
-    @ivar is_limit: a limit has refused the request, although its status does not say so.
+    @ivar status: the HTTP status of the response.
+    @ivar text: the message if the constructor gets none.
+    @ivar is_fault: whether C{txconsul doctor}, which diagnoses a cluster, counts the requests that fail with this
+        error. It is false for a caller's own mistake. It is also false for a missing leader, server or datacenter,
+        which the doctor finds with requests of its own.
+    @ivar is_limit: whether a limit has refused the request, although the HTTP status does not say so.
     """
 
     is_fault = is_limit = False
@@ -70,12 +76,14 @@ class ConfigurationError(TxconsulError):
 
     @ivar key: the dotted key that is wrong, or an empty string.
     @ivar file: the file, flag or C{-hcl} fragment that set it last, or an empty string.
-    @ivar referenced_files: the files that its values refer to, as far as they were read.
+    @ivar referenced_files: the files that values of the configuration refer to, as far as they were read before the
+        error.
     """
 
     referenced_files: tuple[str, ...] = ()
 
     def __init__(self, message: str, key: str = "", file: str = "") -> None:
+        """Hide any secrets in the message, which may quote the user's input."""
         super().__init__(mask_secrets(message))
         self.key = key
         self.file = file
@@ -147,7 +155,10 @@ class Conflict(RequestRefused):
 
 
 class EventsGone(RequestRefused):
-    """The events after an index are not kept here. The text says why, and ends with this one."""
+    """
+    A client asks for the changes after an index, but this server does not keep them. The raised message gives the
+    reason, and ends with the advice in C{text}.
+    """
 
     status = 410
     text = "read the keys again, and go on from the present index"
@@ -381,7 +392,7 @@ class TakesTooLong(TxconsulError):
 
 
 class UnknownMethod(RequestRefused):
-    """There is no endpoint with this name."""
+    """An RPC call names a method, such as C{KVS.Apply}, that this agent does not have."""
 
     status = 500
 
@@ -390,9 +401,10 @@ class UnknownMethod(RequestRefused):
 
 
 class UnknownService(UnknownMethod):
-    """There is no endpoint whose name begins with this service."""
+    """An RPC call names an unknown RPC service. That is the part of a method's name before the dot, such as C{KVS}."""
 
     def __init__(self, method: str) -> None:
+        # This skips UnknownMethod.__init__, which would set another text.
         RequestRefused.__init__(self, f"rpc: can't find service {method}")
 
 
@@ -404,13 +416,20 @@ class GapInLog(ValueError):
 
 
 def not_on_windows(what: str) -> str:
-    """The message for an agent, or another part that needs the calls of POSIX, on Windows."""
+    """
+    Return the message that a part of txconsul does not run on Windows.
+
+    @param what: the name of that part, such as C{"An agent"}.
+    """
     return f"{what} does not run on Windows: it needs Linux, macOS or WSL."
 
 
 @contextmanager
 def invalid_as(prefix: str) -> Iterator[None]:
-    """Put C{prefix} and a colon before the text of an L{InvalidRequest} that the block raises."""
+    """
+    Put C{prefix} and a colon before the text of an L{InvalidRequest} that the C{with} block raises. A L{ProviderFailed}
+    keeps its class, and any other subclass becomes a plain L{InvalidRequest}.
+    """
     try:
         yield
     except InvalidRequest as error:
@@ -425,20 +444,24 @@ def error_text(reason: BaseException) -> str:
     >>> error_text(TimeoutError())
     'TimeoutError'
     """
+    # Only a Failure has `tb`. Its class is not imported, so that commands start quickly.
     error = reason.value if hasattr(reason, "tb") else reason  # type: ignore[attr-defined]
     return str(error) or type(error).__name__
 
 
 def drop_frames(reason: BaseException) -> None:
     """
-    Remove the traceback of an error or a C{Failure} that has been handled, and those of its causes.
+    Remove the traceback of an error or a C{Failure} that has been handled, and those of its causes, so that reference
+    counting can free them.
 
-    An error that has passed a coroutine is in a reference cycle, since Twisted's frames in its traceback refer to it.
-    The garbage collector cannot free that cycle if a part of it is frozen.
+    An error that has passed through a coroutine is in a reference cycle, since Twisted's frames in its traceback refer
+    to it. The agent exempts long-lived objects from garbage collection with C{gc.freeze}, and the collector cannot free
+    a cycle that includes such an object.
     """
     errors: list[BaseException | None] = [reason]
     if hasattr(reason, "tb"):  # a Failure, which is not imported so that commands start quickly
         errors, reason.tb = [reason.value], None  # type: ignore[attr-defined]
+    # The list grows during the loop, by the causes that it does not have yet.
     for error in errors:
         if error is not None:
             error.__traceback__ = None
@@ -448,21 +471,31 @@ def drop_frames(reason: BaseException) -> None:
 
 
 def is_unknown_method(error: object, method: str = "") -> bool:
-    """Whether an error, or its text, says that a server lacks this method or its service. By default, any method."""
+    """
+    Return whether an error, or its text, says that a server does not have an RPC method. The server reports an unknown
+    "service" if it does not even know the part of the name before the dot.
+
+    @param method: the full name, such as C{KVS.Apply}. If it is empty, any method matches.
+    """
     ending = rf" {re.escape(method)}\Z" if method else ""
     return re.search(f"can't find (?:method|service){ending}", str(error)) is not None
 
 
 def is_acl_not_found(error: object) -> bool:
-    """Whether an error, or its text, says that a token or another ACL object does not exist, or has expired."""
+    """Return whether an error, or its text, says that a token or another ACL object does not exist, or has expired."""
     return "ACL not found" in str(error)
 
 
 def is_tls_error(error: object) -> bool:
-    """Whether an error, or its text, says that TLS has failed on either side of a connection."""
+    """Return whether an error, or its text, says that TLS has failed on either side of a connection."""
     return "tls: " in str(error)
 
 
 def is_outage(error: object) -> bool:
-    """Whether a request failed by no fault of its client. Errors that another server has returned count there."""
+    """
+    Return whether an error should be counted as a failure of this agent to serve a request.
+
+    A client's mistake and a cancelled request do not count. Neither does an error that another server has returned,
+    because that server counts it.
+    """
     return not isinstance(error, RequestRefused | Cancelled | RemoteError)

@@ -1,8 +1,8 @@
 """
-Long work in short steps, and the share of a reactor's turn that it gets.
+Long work in short steps, and how long it may run in one turn of the reactor (one iteration of the event loop).
 
-Such work is a generator that yields between its steps. L{txconsul.scheduling.time_slices.TimeSlicer} runs it in
-slices, and L{finish} all at once.
+Such work is a generator that yields between its steps. L{txconsul.scheduling.time_slices.TimeSlicer} runs it for a few
+milliseconds in each turn, so that other work is not delayed. L{finish} runs it all at once.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ RESPONSE_SLICE_SECONDS = SLICE_SECONDS / 2
 
 
 def finish(steps: Generator[object, None, R]) -> R:
-    """Run steps to their end, and return their result."""
+    """Run a generator to its end without a pause, and return its return value."""
     while True:
         try:
             next(steps)

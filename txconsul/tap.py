@@ -3,6 +3,9 @@ C{twist txconsul}: the agent as a Twisted application.
 
 The flags are those of the agent, with one dash or two. The defaults make C{--server --dc dc1} a working server: without
 agents to join it elects itself, its data directory is C{./txconsul-data}, and it serves the web UI to this machine.
+
+C{twist} and C{twistd} are Twisted's two commands that run a plugin such as this one. C{twistd} can also become a
+daemon, switch to another user, and change its working directory (C{--rundir}).
 """
 
 from __future__ import annotations
@@ -73,17 +76,20 @@ _log = Logger("txconsul.agent")
 
 class Options(dict[str, object]):
     """
-    The agent's flags in the form that C{twist} expects. L{usage.Options} does not support flags with one dash.
+    The agent's command-line flags, in the form that C{twist} expects of a plugin's options. This is not a subclass of
+    Twisted's L{usage.Options}, because that does not support long flags with one dash, such as C{-server}.
 
-    @ivar configuration: the configuration for the parsed flags.
-    @ivar reread: reads the configuration files again, for a reload.
+    @ivar configuration: the configuration that results from the flags and the files that they name.
+    @ivar reread: a function that reads the configuration files again and returns the new configuration, for a reload.
+    @ivar parent: the options of C{twist} or C{twistd} itself, which stand before C{txconsul} on the command line.
+    @ivar _flags: the parsed flags.
+    @ivar _refused: whether L{parseOptions} has found an invalid flag.
     """
 
-    #: C{twist} requires these of every plugin's options.
+    #: C{twist} requires the next three attributes of every plugin's options.
     parent: Any = None
     subOptions: object = None
     subCommand: str | None = None
-    #: Whether a flag was invalid.
     _refused = False
 
     def parseOptions(self, options: list[str] | None = None) -> None:
@@ -93,6 +99,7 @@ class Options(dict[str, object]):
         @raise UsageError: a flag is invalid; C{twist} ends with status 64.
         @raise SystemExit: the configuration is invalid; C{twist} ends with status 1.
         """
+        # SIGHUP and SIGUSR1 would end the process now, so they are held back until the agent has handlers for them.
         hold_signals()
         reactor = global_reactor()
         try:
@@ -104,6 +111,7 @@ class Options(dict[str, object]):
             raise SystemExit(0) from None
         except FlagError as error:
             self._refused = True
+            # `synonyms` maps the short and long names of the options of twist or twistd to their long names.
             if isinstance(error, UnknownFlag) and (option := getattr(self.parent, "synonyms", {}).get(error.name)):
                 raise UsageError(f"--{option} is an option of Twisted: put it before 'txconsul'") from None
             raise UsageError(str(error)) from None
@@ -116,8 +124,8 @@ class Options(dict[str, object]):
         Make the paths of configuration files, TLS files and the data directory absolute, because C{twistd} has changed
         the working directory for C{--rundir}.
 
-        If an earlier release has already written data below the new working directory, the data directory is left as it
-        is, with a warning.
+        Earlier releases of txconsul wrote some files of a relative data directory below the new working directory. If
+        such files exist, the data directory stays relative, and a warning asks the operator to move them.
 
         @param directory: the original working directory, to which the paths are relative.
         """
@@ -128,22 +136,27 @@ class Options(dict[str, object]):
         files = tuple(os.path.join(directory, path) for path in configuration.files)
         self.configuration = configuration = msgspec.structs.replace(configuration, files=files)
         flags = replace(flags, config_files=tuple(os.path.join(directory, path) for path in flags.config_files))
+        # `data_dir` is the data directory seen from the original working directory, and `other` is the same setting
+        # seen from the new one. They differ only for a relative path.
         data_dir, other = Path(directory, configuration.data_dir), Path(configuration.data_dir).resolve()
         if configuration.data_dir and data_dir.resolve() != other:
             if _has_agent_files(other):  # earlier releases wrote some files there, which are needed
                 text = "Because of --rundir, some files are in {other}. Stop the agent, and move them to {data_dir}"
                 _log.warn(text, other=other, data_dir=data_dir)
             else:
+                # With -config-expand, text such as ${env:NAME} in a value is replaced. The path must stay as it is.
                 value = escape_references(str(data_dir)) if flags.config_expand else str(data_dir)
+                # A reload reads the relative path again. One more -hcl flag overrides it with the absolute path.
                 flags = replace(flags, hcl=(*flags.hcl, f"data_dir = {quote(value)}"))
+                # `raw` holds the merged settings by their keys in the files, and must have the same path.
                 raw = {**configuration.raw, "data_dir": str(data_dir)}
                 self.configuration = msgspec.structs.replace(configuration, data_dir=str(data_dir), raw=raw)
         self.reread = partial(_load, flags, global_reactor())
 
     def getUsage(self, width: int | None = None) -> str:
         """
-        Return examples and the list of flags. After an error it is only a hint, because C{twist} prints it below the
-        error, which would scroll away.
+        Return the help text: examples and the list of flags. After an invalid flag, return only a hint at C{--help}:
+        C{twist} prints this text below the error message, and a long text would push that message off the screen.
         """
         if self._refused:
             return "\nRun 'twist txconsul --help' for the list of options.\n"
@@ -153,7 +166,7 @@ class Options(dict[str, object]):
         return f"{self.getSynopsis()}\n\n{_EXAMPLES}\nThe main options, with one dash or two:\n{main}\n{others}"
 
     def getSynopsis(self) -> str:
-        """The usage in one line."""
+        """Return the usage in one line."""
         return "Usage: twist [twist options] txconsul [options]"
 
     def __str__(self) -> str:
@@ -161,7 +174,10 @@ class Options(dict[str, object]):
 
 
 def _has_agent_files(directory: Path) -> bool:
-    """Return whether a directory has files of an agent, not only empty folders and the files of others."""
+    """
+    Return whether a directory contains files that an agent writes into its data directory. Empty folders and files with
+    other names do not count.
+    """
     patterns = (*DATA_FILES, "checks/*", "secure/*", "serf/*", "services/*")
     return any(os.path.isfile(path) for pattern in patterns for path in directory.glob(pattern))
 
@@ -170,11 +186,16 @@ def _load(flags: AgentFlags, reactor: Any, received: Mapping[str, object] = {}) 
     """
     Load and validate the configuration, and add the two defaults of C{twist} that depend on other settings: a lone
     server elects itself, and the web UI is served if HTTP listens only on loopback addresses.
+
+    @param received: the settings that the servers have sent to this agent, if it gets its configuration from them
+        (C{auto_config}). Files and flags override these settings.
     """
     configuration = _with_bootstrap(load_and_validate(flags, reactor, received))
     if configuration.ui.is_served or not _is_only_local(configuration):
         return configuration
-    # The default has the setting's deprecated name, so that false under either name overrides it.
+    # Load again with the web UI on by default, so that a file or flag can still turn it off. The setting has two names:
+    # `ui_config.enabled`, and the deprecated `ui`. The default uses `ui`, so that a user's false under either name
+    # overrides it.
     ui = load(flags, defaults={"ui": True}, received=received).ui
     return msgspec.structs.replace(configuration, ui=ui)
 
@@ -188,7 +209,10 @@ def _is_only_local(configuration: AgentConfiguration) -> bool:
 
 
 def _with_data_dir(flags: AgentFlags) -> AgentFlags:
-    """Add the default data directory, unless the flags or files may set one."""
+    """
+    Return the flags with the default data directory added. They are returned unchanged if they set a data directory,
+    name configuration files (which may set one), or have C{-dev}, which keeps all data in memory.
+    """
     if flags.dev or flags.config_files or "data_dir" in flags.values:
         return flags
     return replace(flags, values={**flags.values, "data_dir": default_data_dir()})
@@ -196,8 +220,12 @@ def _with_data_dir(flags: AgentFlags) -> AgentFlags:
 
 def _with_bootstrap(configuration: AgentConfiguration) -> AgentConfiguration:
     """
-    Return the configuration with C{bootstrap} set if it is that of a voting server without agents to join, so that the
-    server elects itself. A server of a secured cluster makes that decision itself.
+    Return the configuration with C{bootstrap} set if it describes a lone server, which then elects itself as the
+    leader.
+
+    The configuration is returned unchanged for a client agent, for a server that expects or joins other agents, and for
+    a read replica (a server that does not vote). It is also unchanged in a secured cluster, where a server finds out
+    from its credentials whether it is the first one.
     """
     joins_others = configuration.bootstrap_expect or configuration.retry_join or configuration.retry_join_wan
     if joins_others or configuration.is_secured or configuration.read_replica or not configuration.server:
@@ -206,18 +234,30 @@ def _with_bootstrap(configuration: AgentConfiguration) -> AgentConfiguration:
 
 
 class _AgentProcess(MultiService):
-    """Makes the agent at its start, when C{twistd} has become a daemon and has switched to its user."""
+    """
+    The service that C{twist} or C{twistd} runs. It builds the agent as its child only when it starts, because by then
+    C{twistd} has become a daemon and has switched to its user.
+
+    @ivar is_under_twistd: whether the command is C{twistd}, and not C{twist}.
+    @ivar _directory: the working directory in which the configuration was validated. C{twistd} changes to another one
+        afterwards if it has C{--rundir}.
+    @ivar _logs: sets up where the log is written.
+    """
 
     def __init__(self, options: Options, logs: TwistLogs) -> None:
         super().__init__()
         self._options = options
         self._reactor = global_reactor()
         self._logs = logs
-        #: Where the configuration was validated. C{twistd} leaves it for that of C{--rundir}.
         self._directory = os.getcwd()
+        # Only twistd has the option --nodaemon.
         self.is_under_twistd = options.parent is not None and "nodaemon" in options.parent
 
     def privilegedStartService(self) -> None:
+        """
+        Change the owner of a new data directory to the user that C{twistd} will switch to. The validation of the
+        configuration has created that directory as root.
+        """
         if data_dir := self._options.configuration.data_dir:
             give_to_user(os.path.join(self._directory, data_dir))
 
@@ -225,9 +265,12 @@ class _AgentProcess(MultiService):
         """
         Make the agent, and start it.
 
-        @raise SystemExit: under C{twist}, the data directory cannot be used.
+        @raise SystemExit: under C{twist}, the agent cannot be made, for example because its data directory cannot be
+            used. Under C{twistd}, such an error is logged, and the process then ends with status 1.
         """
+        # The command that has started a daemon waits from now until the agent reports that its ports are open.
         process_status(self._reactor).starting()
+        # After --rundir, relative paths still refer to the original directory, provided that this user may enter it.
         has_moved = self._directory != os.getcwd() and os.access(self._directory, os.X_OK, effective_ids=True)
         try:
             if has_moved:
@@ -246,6 +289,7 @@ class _AgentProcess(MultiService):
         configuration, reactor = self._options.configuration, self._reactor
         file = log_file(configuration)
         logs = self._logs.add_destinations(file, syslog(configuration))
+        # The agent calls this when its ports are open, so that the command that has started a daemon can exit.
         started = process_status(reactor).started
         agent = assemble(configuration, reactor, self._fail, self._options.reread, listening=started, logs=logs)
         agent.setServiceParent(self)
@@ -256,6 +300,7 @@ class _AgentProcess(MultiService):
 
     def _fail(self, reason: Failure) -> None:
         """End the process with an error status because the agent has failed, and close the logs at the shutdown."""
+        # If the cause is an entry of the Raft log that could not be applied, repeat that error as the last log line.
         self._reactor.addSystemEventTrigger("after", "shutdown", repeat_failed_entry, reason)
         # The process will end without its exit handlers.
         self._reactor.addSystemEventTrigger("after", "shutdown", self._logs.close)
@@ -269,7 +314,9 @@ def makeService(options: Options) -> IService:
     @raise SystemExit: the log file of C{twistd} cannot be used.
     """
     reactor = global_reactor()
+    # Use the monotonic clock, so that a change of the system's time does not shift delayed calls.
     monotonic(reactor)
+    # End the process after a time limit if its shutdown hangs.
     limit_exit(reactor)
     logs = TwistLogs(options.configuration.log)
     service = _AgentProcess(options, logs)
@@ -277,6 +324,7 @@ def makeService(options: Options) -> IService:
         logs.configure_twist(options.parent)
         return service
     try:
+        # This parent service writes the log to where twistd's options say, with the agent's level and format.
         parent = logs.twistd_parent(options.parent)
     except OSError as error:
         raise SystemExit(f"txconsul: {error}") from None

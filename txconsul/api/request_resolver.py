@@ -1,7 +1,11 @@
 """
-Finds what a request's method and target ask for: the route, its action, the parsed query and the request record.
+Finds out what an HTTP request asks for, from its method (C{verb}) and its I{target}, the path with the query.
 
-Most requests differ only in the name at the end of their path, such as a key or a service. Their L{RouteCall} is
+A I{route} serves one path, or all paths below a prefix such as C{/v1/kv/}. It has an I{action} for each HTTP method.
+The action prepares a I{request record} from the target: the argument for an operation such as C{KVS.Get}. A
+L{RouteCall}, or I{call}, holds the action, the parsed target, that record, and the metrics for the request.
+
+Most requests differ only in the I{name} at the end of their path, such as a key or a service. Their L{RouteCall} is
 made from a cached one with the same method, route and query, so that only the name is new work.
 """
 
@@ -67,6 +71,7 @@ def _why_no_route(path: bytes) -> str:
     For a path of Consul Enterprise, the text also names the feature. The status is still 404, because clients find out
     from it that a feature is missing.
     """
+    # The first text is for a path without /v1/, and the second for a path with it.
     text = _NOT_API[b"/v1/" in path]
     for start, feature in _ENTERPRISE.items():
         if path.startswith(start):
@@ -82,7 +87,18 @@ class NotAPath(Misdirected):
 
 
 class RequestResolver:
-    """Finds the route for an HTTP method and target (the path with its query), and caches the results."""
+    """
+    Finds the route for an HTTP method and target (the path with its query), and caches the results.
+
+    @ivar _exact: the routes that serve a single path, by that path.
+    @ivar _prefixes: the routes that serve all paths below a prefix, by that prefix.
+    @ivar _prefix_bytes_max: the length of the longest prefix.
+    @ivar _match_name: splits a simple target into a route's prefix, the name and the query. For any other target it
+        returns None.
+    @ivar _cache: the calls of earlier requests.
+    @ivar _timers: the metrics for the duration of requests, by HTTP method and route.
+    @ivar _errors: the counters of failed requests, by route and HTTP method. Only some routes of the catalog have one.
+    """
 
     def __init__(self, api: API, routes: Iterable[Route], metrics: Metrics) -> None:
         """
@@ -113,7 +129,8 @@ class RequestResolver:
         The cache's key leaves out the name at the end of the path. So a cached call may be for another name, which is
         then replaced in its target and its request record.
 
-        @param context: the context of the new call, unless the query has a token.
+        @param context: holds the caller's ACL token, from the request's headers. If the query has C{?token}, the call
+            gets a context with that token instead.
         @param raw: the target as the client has sent it: the path with its query.
         @raise TxconsulError: the target is malformed or blocked, or there is no such route or method.
         """
@@ -138,15 +155,18 @@ class RequestResolver:
             if isinstance(resolved, HTTPResponse):
                 return resolved
             if is_short and verb in _COMMON_METHODS:
+                # The last argument estimates the memory of the entry. A full cache may ignore the offer.
                 self._cache.offer(key, resolved, _CALL_BYTES + 4 * len(raw) + raw.count(b"&") * _PARAMETER_BYTES)
             similar = resolved
         else:
             self._cache.hits += 1
         action, target, prepared = similar.action, similar.target, similar.prepared
+        # The cached call was made for another name.
         if name and name != similar.path_suffix:
             target = RequestTarget(prefix + name, target.query, target.options)
             if self._settings.blocked:
                 self._refuse_blocked(verb, target)
+            # `rename` copies the record with the new name, which is faster than preparing it again.
             if action.rename is not None:
                 prepared = action.rename(prepared, name)
             elif action.prepare is not None:
@@ -171,7 +191,10 @@ class RequestResolver:
         return "other" if route is None else route.path.decode()
 
     def timer_of(self, verb: bytes, target: bytes) -> Sample | None:
-        """Return the metric for a request that was refused before it had a L{RouteCall}; None if it has no route."""
+        """
+        Return the metric that records the duration of requests with this HTTP method and target, or None if no route
+        serves the target. This is for a request that was refused before it had a L{RouteCall}.
+        """
         path = target.partition(b"?")[0]
         route, _ = self._route(path, path)
         return route and self._timer(verb.decode() if verb in _COMMON_METHODS else OTHER, route.path)
@@ -186,23 +209,28 @@ class RequestResolver:
         """
         method = verb.decode("latin-1")
         self._refuse_blocked(verb, target)
+        # The action "*" serves every HTTP method.
         if method == "OPTIONS" and "*" not in route.methods:
             return responses.options_response(self._settings, ("OPTIONS", *route.methods))
         action = route.methods.get(method) or route.methods.get("*")
         if action is None:
             raise MethodNotAllowed(method, ("OPTIONS", *route.methods))
         if route.path.startswith(b"/v1/txconsul/"):
+            # On txconsul's own routes, ?stale=false turns the option off. On Consul's, it means the same as ?stale.
             target = without_false(target)
         try:
+            # These are the options of reads, such as ?stale, ?index and ?wait.
             options = read_options(target, self._settings.read_defaults)
         except BadRequest:  # only the routes that use the options refuse malformed ones
             options = None
         target = RequestTarget(target.path, target.query, options)
+        # A parameter can select another action, as ?keys does for /v1/kv/.
         for parameter, variant in action.variants:
             if parameter in target.query:
                 action = variant
                 break
         prepared = None if action.prepare is None else action.prepare(self._api, target, suffix)
+        # Refuse ?ns and ?partition, which only Consul Enterprise supports, unless this action ignores them.
         action.tenancy.check_query(target)
         token = target.get("token")
         return RouteCall(
@@ -227,13 +255,17 @@ class RequestResolver:
         if raw_path in self._exact:
             return self._exact[raw_path], RequestTarget(raw_path, parse_query(query)), b""
         try:
+            # Unprintable characters in a path are refused, unless a setting allows them or an existing name may have
+            # them.
             keep_unprintable = self._settings.keep_unprintable or _changes_existing_object(verb, raw_path)
             target = parse_target(raw, keep_unprintable, self._ends_in_dotted_id(verb, raw_path))
         except Redirected as unclean:
+            # If the canonical path also lacks the final slash of a prefix, correct both in one redirect.
             if unclean.path + b"/" in self._prefixes:
                 raise Redirected(unclean.path + b"/", query) from None
             raise
         route, suffix = self._route(target.path, raw_path)
+        # Redirect a path such as /v1/kv to /v1/kv/, unless a route has exactly that path.
         if (route is None or suffix) and target.path + b"/" in self._prefixes:
             raise Redirected(target.path + b"/", query)
         if route is None:
@@ -241,6 +273,7 @@ class RequestResolver:
         return route, target, suffix
 
     def _refuse_blocked(self, verb: bytes, target: RequestTarget) -> None:
+        """Raise L{Forbidden} if the configuration (C{http_config.block_endpoints}) blocks this request."""
         blocked = self._settings.blocked
         if blocked and is_blocked(blocked, verb.decode("latin-1"), target):
             raise Forbidden("Endpoint is blocked by agent configuration")
@@ -263,6 +296,7 @@ class RequestResolver:
         route = self._exact.get(path)
         if route is not None and _has_literal_slashes(route, raw_path):
             return route, b""
+        # Try each part of the path that ends with a slash, the longest first.
         end = path.rfind(b"/", 0, self._prefix_bytes_max) + 1
         while end > 1:
             route = self._prefixes.get(path[:end])
@@ -290,13 +324,18 @@ def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | Non
     Return a function that splits a target into a route's prefix, a plain name and the query, such as C{/v1/kv/},
     C{colour} and C{?raw}.
 
-    The function returns None if the name starts like the rest of a longer route's path, since that route may apply.
+    A name is plain if it needs neither decoding nor normalizing. The function returns None for any other name. It also
+    returns None if the name starts like the rest of a longer route's path, since that route may apply.
+
+    @param paths: the paths of all routes.
     """
     prefixes, ordered = [], sorted(paths)
     for prefix in paths:
         if prefix.startswith(b"/v1/") and prefix.endswith(b"/"):
+            # The paths that start with this prefix follow it directly in sorted order.
             longer = ordered[bisect(ordered, prefix) : bisect(ordered, prefix + b"\xff")]
             below = [path[len(prefix) :].rstrip(b"/") for path in longer]
+            # The pattern is the prefix without "/v1/", and a negative lookahead for each longer path.
             prefixes.append(re.escape(prefix[4:]) + b"".join(b"(?!%b)" % re.escape(name) for name in below))
     return re.compile(rb"(/v1/(?:%b))(%b)(\?.*|)" % (b"|".join(prefixes) or b"(?!)", PLAIN_NAME)).fullmatch
 
@@ -317,5 +356,6 @@ def _has_literal_slashes(route: Route, raw_path: bytes) -> bool:
     if raw_path.startswith(route.path) or raw_path[:1] != b"/":
         return True
     segments = route.path.rstrip(b"/").split(b"/")
-    parts = raw_path[: 3 * len(route.path) + 3].split(b"/")  # an escape has three bytes
+    # Split only the start that can match the route. With percent escapes, it is up to three times as long.
+    parts = raw_path[: 3 * len(route.path) + 3].split(b"/")
     return [unquote_to_bytes(part) for part in parts[: len(segments)]] == segments

@@ -1,12 +1,18 @@
 """
-One HTTP connection. Responses are sent in the order of the requests.
+One HTTP connection. A client may send requests without waiting for the responses (pipelining), and the responses are
+sent in the order of the requests. The I{application} is the function that returns the response to a request. A
+request's I{head} is its request line with its header lines.
 
-Rule 1: a request whose response is ready at once needs no queue, no Deferred and no delayed call. Rule 2: all memory is
-limited: requests that wait for their responses (L{PIPELINED_MAX}); responses that the client does not read (the
-transport pauses this producer, which then reads no more requests); bodies (the parser's limits). Rule 3: when the
-client disconnects, what waits for it is cancelled, if the application allows that.
+Rule 1: a request whose response is ready at once needs no queue, no Deferred and no delayed call.
+Rule 2: all memory is limited. At most L{PIPELINED_MAX} requests wait for their responses. If the client does not read
+its responses, the transport pauses the connection, which then reads no more requests. The parser limits the bodies.
+Rule 3: when the client disconnects, its waiting requests are cancelled, if the application allows that.
+Rule 4: a connection does only a limited share of work in one I{turn} of the reactor (one iteration of the event loop),
+and then lets other connections run.
 
-A client receives an error response even while it is still sending.
+A client receives an error response even while it is still sending. For that, the connection I{lingers}: it reads and
+drops input for a short time before it closes. Closing with unread input would reset the connection, and the client
+could lose the response.
 """
 
 from __future__ import annotations
@@ -50,7 +56,7 @@ PIPELINED_BYTES_MAX = 1 << 20
 AHEAD_BYTES_MAX = 1 << 16
 #: Requests of one connection that are handled before other connections have their turn.
 TURN_REQUESTS_MAX = 32
-#: A response counts as one more request for each such number of bytes.
+#: For that limit, a response counts as one more request for each such number of bytes.
 REQUEST_BYTES = 1 << 13
 #: The same for a request's target and body, which take much longer to parse than a response to send.
 PARSED_BYTES = 1 << 7
@@ -70,7 +76,10 @@ _log = Logger()
 
 
 class SharedStream(typing.Protocol):
-    """A transport that shares its connection, and so its memory and its speed, with other requests."""
+    """
+    The transport of one HTTP/2 request. It shares its TCP connection, and so its memory and its speed, with the streams
+    of other requests.
+    """
 
     #: The response is sent, and only the rest of the request is missing.
     is_lingering: bool
@@ -79,11 +88,20 @@ class SharedStream(typing.Protocol):
         """Call the application, and return its response when there is memory for it."""
 
     def is_being_read(self) -> bool:
-        """Return whether the response has waited for other streams or made progress since the last call."""
+        """
+        Return whether the client still reads: since the last call, the response has either made progress, or has only
+        waited for other streams of the connection.
+        """
 
 
 class _Slot(Struct, eq=False):
-    """A request whose response cannot be sent yet: it is not ready, or an earlier one is not."""
+    """
+    A request whose response cannot be sent yet, because it is not ready, or an earlier response is not.
+
+    @ivar response: None until the response is ready.
+    @ivar deferred: the application's Deferred of the response, until it fires.
+    @ivar started: the time at which the application returned that Deferred.
+    """
 
     request: Request
     response: HTTPResponse | None = None
@@ -94,16 +112,38 @@ class _Slot(Struct, eq=False):
 @implementer(IProtocol, IHalfCloseableProtocol, IHandshakeListener, IPushProducer)
 class HTTPConnection:
     """
-    The protocol of one connection, made by L{HTTPFactory}.
+    The protocol of one connection, made by L{HTTPFactory}. With HTTP/2, each request has an instance of its own.
 
-    It goes from open to C{_closing}, C{_ended} and C{_lost}. Each of these flags implies those before it. They and
-    C{_half_closed} are never reset. C{paused}, C{_yielded}, C{_reading} and C{_serving} change in both directions.
+    A connection goes from open to C{_closing}, C{_ended} and C{_lost}. Each of these flags implies those before it.
+    They and C{_half_closed} are never reset. C{paused}, C{_yielded}, C{_reading} and C{_serving} change in both
+    directions.
 
-    @ivar client: C{"ip:port"} or C{"unix"}.
+    Methods with a parameter C{out} append the bytes of responses to that list, and their caller writes them all at
+    once.
+
+    @ivar factory: has the application, and what all connections share. That includes the timeouts: C{handshaking} for
+        TLS, C{slow_heads} and C{slow_bodies} for a request that arrives slowly, C{unread} for a client that does not
+        read, C{half_closed} for a response after the client has closed its side, and C{lingering}. Its C{gone_clients}
+        decides what happens to the requests of a client that has closed.
     @ivar host: the client's address without port, for the connection limit; C{""} if it has none.
-    @ivar http2_stream: the transport, if it is a stream of HTTP/2, which marks the end of a body itself.
-    @ivar is_stream: whether it is one; this stays true after its end.
-    @ivar paused: the transport's buffer is full.
+    @ivar http2_stream: the transport if it is a stream of HTTP/2, and otherwise None.
+    @ivar is_stream: whether the transport is a stream of HTTP/2. This stays true after the stream has ended.
+    @ivar paused: whether the transport's buffer for sending is full.
+    @ivar _reader: the parser, which also buffers the received bytes that are not parsed yet. It keeps a request's body
+        in memory, or writes it to a I{sink} such as a temporary file.
+    @ivar _queue: the requests whose responses are not sent yet, the oldest first.
+    @ivar _stream: the response body that is being sent in pieces, or None. It is unrelated to the streams of HTTP/2.
+    @ivar _timing: the factory's timeout that now runs for this connection, or None. Only one runs at a time.
+    @ivar _sink_ready: the Deferred of a busy sink that this connection waits for, or None.
+    @ivar _lingered: the number of bytes that were dropped while closing. If it is not 0, the client may still be
+        sending.
+    @ivar _yielded: whether the connection waits for a later turn to continue.
+    @ivar _reading: whether the transport reads from the client, and has not been told to pause.
+    @ivar _serving: whether L{_serve} is running.
+    @ivar _closing: whether the connection accepts no more requests.
+    @ivar _ended: whether it also writes nothing more.
+    @ivar _lost: whether the transport has reported the end of the connection.
+    @ivar _half_closed: whether the client has closed its sending side. It may still read, or it may be gone.
     """
 
     __slots__ = (
@@ -129,6 +169,11 @@ class HTTPConnection:
     )
 
     def __init__(self, factory: HTTPFactory, client: str, host: str) -> None:
+        """
+        Set up an open connection that has no transport yet.
+
+        @param client: the client's address as C{"ip:port"}, or C{"unix"} for a unix socket.
+        """
         self.factory = factory
         self.host = host
         self.is_stream = False
@@ -157,15 +202,19 @@ class HTTPConnection:
         self.factory.connected(self)
         self.transport.registerProducer(self, True)
         if not self.is_stream:
+            # With a large send buffer in the kernel, a slow reader would look like one that does not read at all.
             limit_kernel_buffer(transport)
+        # Of the transports used here, those with TLS provide INegotiated.
         if INegotiated.providedBy(transport):
             self._set_deadline(self.factory.handshaking)
 
     def connectionMade(self) -> None:
-        """See L{IProtocol}. L{makeConnection} does all of it."""
+        """Do nothing, since L{makeConnection} has set up the connection. L{IProtocol} requires this method."""
 
     def handshakeCompleted(self) -> None:
-        """See L{IHandshakeListener}. The client may have chosen HTTP/2."""
+        """
+        Report the end of the TLS handshake to the factory, which replaces this protocol if the client chose HTTP/2.
+        """
         self.factory.secured(self, self._reader.client)
 
     def dataReceived(self, data: bytes) -> None:
@@ -181,7 +230,10 @@ class HTTPConnection:
             self._set_reading()
 
     def readConnectionLost(self) -> None:
-        """Handle the client's close. It may be a half-close, so the running request may still get its response."""
+        """
+        Handle that the client has closed its sending side. It may still be reading, so its running requests get a
+        limited time for their responses, unless the factory decides to drop them at once.
+        """
         self._half_closed = True
         if self._ended:
             self.transport.loseConnection()
@@ -190,24 +242,40 @@ class HTTPConnection:
             return
         if self._queue or self._stream is not None:
             self._set_deadline(self.factory.half_closed)
-            if self._reader.empty:  # otherwise it may have a release that has not begun
+            # Let the factory abort this connection if it needs room for a new one. That is not allowed while requests
+            # are still unparsed: one of them may release a lock, and must not be lost.
+            if self._reader.empty:
                 self.factory.closed_by_client(self)
         self._decide_next_step(False)
 
     def _report_closed(self, ask_again: Callable[[], object] | None = None) -> bool:
-        """Report that the client of the waiting requests has closed, and return whether to drop them all."""
+        """
+        Tell the factory how long each waiting request has waited before its client closed. Return whether the factory
+        wants all of them dropped. That is never so if one has its response already.
+
+        @param ask_again: a function that the factory may call later, to decide again.
+        """
         now, report = self.factory.clock.seconds(), self.factory.gone_clients.on_closed
         drops = [one.deferred is not None and report(one.request, now - one.started, ask_again) for one in self._queue]
         return all(drops)
 
     def _ask_again(self) -> None:
-        """Abort the connection of a client that has closed, if the factory now wants its requests dropped."""
+        """
+        Ask the factory once more whether to drop the waiting requests of a client that has closed, and abort the
+        connection if so.
+        """
         report = self.factory.gone_clients.on_closed
         if self._queue:
+            # A waiting time of 0 tells the factory that the request was reported before.
             self._drop_if(all(slot.deferred is not None and report(slot.request, 0.0) for slot in self._queue))
 
     def _drop_if(self, are_abandoned: bool) -> bool:
-        """Abort the connection if its requests are abandoned and it has no other work. Return whether it was."""
+        """
+        Abort the connection if its waiting requests are abandoned, unless it has unparsed input or is sending a body.
+        Return whether it was aborted.
+
+        @param are_abandoned: whether the client has closed, and the factory wants all its waiting requests dropped.
+        """
         if not (are_abandoned and self._reader.empty and self._stream is None):
             return False
         self._closing = self._ended = True
@@ -216,7 +284,7 @@ class HTTPConnection:
         return True
 
     def writeConnectionLost(self) -> None:
-        """See L{IHalfCloseableProtocol}: this side's own half-close is complete."""
+        """Do nothing when this side's own half-close is complete. L{IHalfCloseableProtocol} requires this method."""
 
     def connectionLost(self, reason: Failure = DONE) -> None:
         """Release everything that the connection holds, and cancel the requests that wait for responses."""
@@ -230,6 +298,7 @@ class HTTPConnection:
         self._reader.abandon()
         if stream is not None:
             stream.close()
+        # After a half-close, readConnectionLost has reported these requests already.
         if self._queue and not self._half_closed:
             self._report_closed()
         self._drop_queue()
@@ -248,15 +317,21 @@ class HTTPConnection:
         self._advance()
 
     def stopProducing(self) -> None:
-        """The transport is closed; L{connectionLost} follows."""
+        """Do nothing: the transport calls this when it closes, and L{connectionLost} follows."""
 
     # ---- requests ----
 
     def _serve(self, data: bytes = b"") -> None:
-        """Parse and handle requests until none is left, one must wait, or this turn's share is used up."""
+        """
+        Parse requests, pass them to the application, and send the responses that are ready. Stop when no complete
+        request is left, the next one must wait, or the connection has used up its share of this turn.
+
+        @param data: newly received bytes. Without any, continue with the bytes that the parser has buffered.
+        """
         reader = self._reader
         factory = self.factory
         out: list[bytes] = []
+        # What is left of the share of this turn, counted in requests.
         left = TURN_REQUESTS_MAX
         respond = factory.application if self.http2_stream is None else self.http2_stream.respond
         self._serving = True
@@ -267,6 +342,7 @@ class HTTPConnection:
                     response = respond(request)
                 except Exception:  # any error: a failed request must not affect others
                     response = factory.failed(request, Failure())
+                # The common case needs no queue: the response is ready, and no earlier one is outstanding.
                 if response.__class__ is HTTPResponse and not self._queue and self._stream is None:
                     self._add_response(request, response, out)
                 else:
@@ -275,6 +351,7 @@ class HTTPConnection:
                         self._add_ready_responses(out)
                 if reader.empty or self._closing:
                     break
+                # A large request or response counts as several requests.
                 left -= 1 + (len(request.target) + len(request.body)) // PARSED_BYTES
                 left -= len(out[-1]) // REQUEST_BYTES if out else 0
                 if left <= 0 or self.paused or self._stream is not None or self._is_queue_full():
@@ -291,7 +368,10 @@ class HTTPConnection:
             self._decide_next_step(left <= 0)
 
     def _needs_decision(self) -> bool:
-        """Return whether the connection has a timeout, streams, pauses or closes; see L{_decide_next_step}."""
+        """
+        Return whether L{_decide_next_step} has work to do even without unparsed input: a timeout runs, a body is being
+        sent in pieces, either side is closing, or reading is paused. An idle connection can skip that call.
+        """
         return (
             self._timing is not None
             or self._stream is not None
@@ -301,7 +381,12 @@ class HTTPConnection:
         )
 
     def _decide_next_step(self, turn_over: bool) -> None:
-        """Choose between streaming, closing, and waiting for data or for a turn. Set the matching timeout."""
+        """
+        Decide what the connection does next: continue to send a body, close, or wait for a later turn, a busy sink or
+        more input. Start or stop the timeout for the arrival of a request accordingly.
+
+        @param turn_over: whether the connection has used up its share of this turn.
+        """
         if self._lost:
             return
         reader, factory = self._reader, self.factory
@@ -316,16 +401,19 @@ class HTTPConnection:
             else:
                 self._end_request_deadline()
             return
+        # This becomes true if a request has arrived in part, and only the client can make it continue.
         needs_data = False
         if turn_over and not reader.empty:
             self.wait_for_turn()
         elif reader.waiting is not None:
+            # The sink of a request's body is busy.
             self._wait_for_sink()
         elif not self._queue and not self.paused and not self._yielded:
             if self._half_closed:
                 self._closing = True
                 self._finish()
                 return
+            # The client has sent "Expect: 100-continue", and waits for permission to send its body.
             if reader.expecting:
                 reader.expecting = False
                 self.transport.write(_CONTINUE)
@@ -349,6 +437,7 @@ class HTTPConnection:
     def _wait_for_sink(self) -> None:
         """Continue to serve when the sink of a request's body is ready for more. Abort if the sink fails."""
         sink_ready = self._reader.waiting
+        # Return if the sink is not busy, or if an earlier call already waits for this Deferred.
         if not isinstance(sink_ready, Deferred) or self._sink_ready is sink_ready:
             return
         self._sink_ready = sink_ready
@@ -367,6 +456,9 @@ class HTTPConnection:
     def _set_reading(self) -> None:
         """Pause or resume reading from the transport, depending on whether more data can be accepted now."""
         busy = self._stream is not None or self._is_queue_full()
+        # A closing connection reads in order to drop the input, so that the client gets no reset. A busy one reads
+        # ahead in order to notice a disconnect, until the parser holds AHEAD_BYTES_MAX unparsed bytes. While `waiting`
+        # is set, the sink of a request's body can take no more.
         should_read = self._closing or (
             not self.paused
             and not self._yielded
@@ -381,22 +473,28 @@ class HTTPConnection:
                 self.transport.pauseProducing()
 
     def _is_queue_full(self) -> bool:
-        """Return whether the next request must wait: the queue is at its limit, or ends with an unfinished write."""
+        """
+        Return whether the next request must wait, because the queue has too many requests or too many bytes of bodies.
+
+        It must also wait behind an unfinished request that may change data, such as a C{PUT}, so that it sees that
+        change.
+        """
         queue = self._queue
         if not queue:
             return False
         if queue[-1].response is None and queue[-1].request.method not in _SAFE:
             return True
+        # A single request never fills the queue, however large its body is.
         if len(queue) < 2:
             return False
         return len(queue) >= PIPELINED_MAX or sum(len(slot.request.body) for slot in queue) > PIPELINED_BYTES_MAX
 
     def waiting(self) -> list[Request]:
-        """The requests that have no response yet."""
+        """Return the requests that have no response yet."""
         return [slot.request for slot in self._queue if slot.response is None]
 
     def wait_for_turn(self) -> None:
-        """Continue in a later turn, after the other connections."""
+        """Stop reading, and ask the factory to call L{take_turn} in a later turn, after the other connections."""
         if not self._yielded:
             self._yielded = True
             self.factory.queue_for_turn(self)
@@ -417,7 +515,10 @@ class HTTPConnection:
             deadlines.start(self, self.factory.clock.seconds())
 
     def timed_out(self) -> None:
-        """Close the connection because a timeout has expired. A slow request gets status 408 first."""
+        """
+        Close the connection because its current timeout has expired. A request that arrives too slowly gets status 408
+        first.
+        """
         factory, timing = self.factory, self._timing
         self._timing = None
         if timing is factory.slow_heads or timing is factory.slow_bodies:
@@ -425,14 +526,20 @@ class HTTPConnection:
         elif timing is factory.lingering:
             self.transport.loseConnection()
         elif timing is factory.unread and self.http2_stream is not None and self.http2_stream.is_being_read():
+            # The client does read, but this HTTP/2 stream shares the connection with others. Give it more time.
             self._set_deadline(timing)
         else:
+            # Log an unread response, unless an HTTP/2 stream has sent it all and only waits for the rest of its
+            # request.
             if timing is factory.unread and not (self.http2_stream is not None and self.http2_stream.is_lingering):
                 factory.log_unread(self.host, self._reader.client)
             self.transport.abortConnection()
 
     def refuse_unreadable(self, error: RequestUnreadable) -> None:
-        """Respond with an error in the place of the next request, and close the connection."""
+        """
+        Send an error response for a request that cannot be read, after the responses to earlier requests. Then close
+        the connection.
+        """
         out: list[bytes] = []
         self._refuse(None, self.factory.unreadable(self._reader.client, error), out)
         self.transport.write(b"".join(out))
@@ -453,27 +560,39 @@ class HTTPConnection:
             self._closing = True
 
     def _on_response(self, response: object, slot: _Slot) -> None:
-        """Store a queued request's response or error response, and send it if it is next in order."""
+        """
+        Store a queued request's response or error response, and send it if it is next in order.
+
+        @param response: the application's result: a response, or a C{Failure}.
+        """
         slot.deferred = None
         queue = self._queue
         if slot not in queue:  # it was cancelled
             if isinstance(response, HTTPResponse):
+                # The body will never be sent, so release what it holds.
                 close(response.body)
             return
         if not isinstance(response, HTTPResponse):
             failure = response if isinstance(response, Failure) else Failure(TypeError(f"not a response: {response!r}"))
             response = self.factory.failed(slot.request, failure)
         slot.response = response
+        # While _serve runs, it sends the response itself.
         if slot is queue[0] and not self._serving:
             self._advance()
 
     def _add_ready_responses(self, out: list[bytes]) -> None:
-        """Add the responses that are ready and next in order."""
+        """
+        Move the ready responses at the front of the queue to C{out}. Stop after one whose body is sent in pieces, since
+        later responses must wait for its end.
+        """
         while self._queue and (response := self._queue[0].response) is not None and self._stream is None:
             self._add_response(self._queue.pop(0).request, response, out)
 
     def _drop_queue(self) -> None:
-        """Cancel the waiting requests, except those that must run to their end."""
+        """
+        Empty the queue without sending anything, and release the bodies of ready responses. Cancel the requests that
+        still run, except those that the factory wants finished, such as the release of a lock.
+        """
         queue, self._queue = self._queue, []
         for slot in queue:
             deferred, slot.deferred = slot.deferred, None
@@ -483,9 +602,13 @@ class HTTPConnection:
                 close(slot.response.body)
 
     def _advance(self) -> None:
-        """Send the responses that are next in order, then continue to read."""
+        """
+        Continue the connection's work: send more of the body that is being sent in pieces, then the responses that are
+        ready and next in order, and then serve further requests if that is possible.
+        """
         stream = self._stream
         if stream is not None:
+            # send() returns whether the body is complete.
             if not stream.send():
                 return
             self._stream = None
@@ -493,6 +616,7 @@ class HTTPConnection:
         self._add_ready_responses(out)
         if out:
             self.transport.write(b"".join(out))
+        # Continue in a later turn if a new body is to be sent in pieces, or if one has just ended and requests follow.
         if self._stream is not None or (stream is not None and not self._closing and not self._reader.empty):
             self.wait_for_turn()
         elif self._closing or self._reader.empty or self.paused or self._is_queue_full():
@@ -502,9 +626,14 @@ class HTTPConnection:
             self._serve()
 
     def _add_response(self, request: Request, response: HTTPResponse, out: list[bytes]) -> None:
-        """Add the response's bytes to C{out}, or start to stream it."""
+        """
+        Add a response's bytes to C{out}. If its body is large or is not a C{bytes} object, add only the status line and
+        headers, and set C{_stream} to send the body in pieces.
+        """
         factory = self.factory
+        # The prefix is the status line with the Date header, which the factory caches.
         prefix = factory.prefixes.get(response.status) or factory.prefix(response.status)
+        # HTTP/1.1 (version 11) keeps a connection open by default, and needs no Connection header for that.
         if request.version == 11 and request.keep_alive and not response.close and not self._closing:
             connection = b""
         else:
@@ -526,10 +655,12 @@ class HTTPConnection:
                     )
                 )
             return
+        # Its `framing` is the header that says where the body ends: Content-Length, Transfer-Encoding, or none.
         stream = Streaming(self, response, may_chunk=request.version == 11 and not self.is_stream)
         if not stream.framing and not self.is_stream:  # only the end of the connection marks the end of the body
             connection = b"Connection: close\r\n"
             self._closing = True
+            # If the body is cut short, the client must see a reset. A normal close would look like its end.
             reset_if_cut(self.transport)
         out.append(b"%b%b%b%b\r\n" % (prefix, response.head, connection, stream.framing))
         if request.method == b"HEAD":
@@ -538,25 +669,37 @@ class HTTPConnection:
             self._stream = stream
 
     def _connection_header(self, request: Request, response: HTTPResponse) -> bytes:
-        """Return the response's C{Connection} header, if any. The last response also starts the closing."""
+        """
+        Return the response's C{Connection} header line, or empty bytes if it needs none. If this is the last response
+        of the connection, also set C{_closing}.
+        """
         if response.close:
+            # The application wants the connection closed after this response, so later requests get none.
             self._drop_queue()
         if not self._queue and (response.close or self._closing or not request.keep_alive):
             self._closing = True
             return b"Connection: close\r\n"
+        # HTTP/1.0 (version 10) keeps a connection open only with this header.
         return b"Connection: keep-alive\r\n" if request.version == 10 else b""
 
     # ---- closing ----
 
     def _refuse(self, request: Request | None, response: HTTPResponse, out: list[bytes]) -> None:
-        """Send a last response after those that still wait, and close the connection."""
+        """
+        Accept no more requests, and add an error response as the last one, after those that still wait. The caller then
+        closes the connection.
+
+        @param request: the refused request, or None if it could not be parsed.
+        """
         self._closing = True
         self._reader.abandon()
+        # A response is formatted for a request, so use a placeholder: a GET in HTTP/1.1 without keep-alive.
         request = Request(b"GET", b"", {}, "", 11, False) if request is None else request
         if self._queue or self._stream is not None:
             self._queue.append(_Slot(request, response))
         else:
             self._add_response(request, response, out)
+        # Any value but 0 makes the connection linger before it closes.
         self._lingered = 1  # the client may still be sending
 
     def close_soon(self) -> None:
@@ -564,6 +707,7 @@ class HTTPConnection:
         if self._lost or self._ended:
             return
         if self._reader.in_body:
+            # A request's body is still arriving. Serve that request, and close after its response.
             self._reader.make_last()
             return
         self._closing = True
@@ -571,7 +715,10 @@ class HTTPConnection:
             self._finish()
 
     def cut_off(self) -> None:
-        """Close in the middle of a response. This is the only way to show the client that it is incomplete."""
+        """
+        Abort the connection in the middle of a response. That is the only way to show the client that the response is
+        incomplete.
+        """
         self._stream = None
         self._closing = self._ended = True
         self.transport.abortConnection()
@@ -588,9 +735,12 @@ class HTTPConnection:
         self._ended = True
         transport = self.transport
         transport.unregisterProducer()
+        # Linger if the client may still be sending: close only the sending side, and drop further input. This is only
+        # for plain connections, not for TLS (INegotiated) or a stream of HTTP/2.
         if self._lingered and not (self._half_closed or self.is_stream) and not INegotiated.providedBy(transport):
             self._set_deadline(self.factory.lingering)
-            # Not by a wrapper's __getattr__: the half-close would overtake the data that the wrapper still holds.
+            # Look at the class, because a wrapping transport forwards unknown attributes to the transport below it. A
+            # half-close there would overtake the data that the wrapper still holds.
             if hasattr(type(transport), "loseWriteConnection"):
                 transport.loseWriteConnection()
             self._set_reading()

@@ -1,5 +1,7 @@
 """
-Parses HTTP/1.1 requests, without I/O. A request's I{head} is its request line with its header lines.
+Parses HTTP/1.1 requests, without I/O. A request's I{head} is its request line with its header lines. Its I{target} is
+the path with the query. A I{block} is the HTTP version with the header lines. A I{sink} is an object that stores a
+large body outside the memory, such as in a temporary file.
 
 Rule 1: a head is parsed only when it is complete. So the result does not depend on how the bytes were split, and a slow
 client causes no repeated work.
@@ -73,11 +75,14 @@ class HeaderBlock(Struct, gc=False):
     """
     The version and the header lines of a request. It receives httptools' callbacks.
 
-    @ivar length: of the body; L{CHUNKED} if it is chunked.
-    @ivar flags: the bits above.
-    @ivar lines: their number.
-    @ivar has_body: whether a body or an expectation is announced.
-    @ivar prepared: for the application, to keep what follows from these lines alone.
+    @ivar headers: the first value of each header, by its name in lower case.
+    @ivar length: the length of the body, or L{CHUNKED} if the body is chunked.
+    @ivar flags: bits for what the headers say: C{_CLOSE} and C{_KEEP_ALIVE} for C{Connection}, C{_EXPECT_CONTINUE} and
+        C{_EXPECT_OTHER} for C{Expect}, C{_HOST} for a first C{Host} header, and C{_HOSTS} for a further one.
+    @ivar lines: the number of header lines.
+    @ivar version: 11 for HTTP/1.1, and 10 for HTTP/1.0.
+    @ivar has_body: whether the headers announce a body, or include C{Expect}.
+    @ivar prepared: a place where the application caches what it derives from these lines alone.
     """
 
     headers: dict[bytes, bytes] = {}
@@ -147,6 +152,7 @@ def _parse_block(block: bytes) -> HeaderBlock:
         raise refusal if isinstance(refusal, RequestUnreadable) else RequestUnreadable(400, _BAD_HEADERS) from None
     flags = parsed.flags
     if block.startswith(b"0"):
+        # HTTP/1.0 needs no Host header, and keeps the connection open only if the client asks for that.
         parsed.version, parsed.keep_alive = 10, flags & (_KEEP_ALIVE | _CLOSE) == _KEEP_ALIVE
     elif flags & (_HOST | _HOSTS) != _HOST:
         raise RequestUnreadable(400, "too many Host headers" if flags & _HOST else "missing required Host header")
@@ -157,6 +163,7 @@ def _parse_block(block: bytes) -> HeaderBlock:
 
 
 def _request_line_error(head: bytes) -> RequestUnreadable:
+    """Return the error for an invalid request line: status 505 if only its HTTP version is wrong, and otherwise 400."""
     if _match_other_version(head) is not None:
         return RequestUnreadable(505, "unsupported protocol version")
     return RequestUnreadable(400, "malformed request line")
@@ -168,6 +175,7 @@ def _check_target_size(data: bytes) -> None:
 
     @raise RequestUnreadable: it has more than L{TARGET_BYTES_MAX} bytes.
     """
+    # The target lies between the first two spaces. `start` is 0 if no space follows the method.
     start = data.find(b" ", 0, METHOD_BYTES_MAX + 1) + 1
     end = start + TARGET_BYTES_MAX + 1
     if start and len(data) >= end and data.find(b" ", start, end) < 0:
@@ -197,14 +205,16 @@ def _normalize_target(method: bytes, target: bytes) -> bytes:
 
 class Rules:
     """
-    What all connections of a listener share: limits, and the decision about bodies.
+    What all connections of a listener share: limits, caches, and the function that decides how a body is received.
 
     @param header_bytes_max: Consul's C{http_config.max_header_bytes}; 0 or less means the default.
-    @param take_body: called with the complete head of a request with a body. Returns the limit in bytes, and the sink
-        for the body or None to keep it in memory. If it raises an error, the body is refused.
+    @param take_body: called with a request that announces a body, when its head is complete. It returns the limit in
+        bytes, and the sink for the body or None to keep it in memory. If it raises an error, the body is refused.
+    @param budget: the memory limit that these caches share with the agent's other caches.
 
-    @ivar blocks: parsed header blocks, by their bytes; C{heads}: whole heads.
-    @ivar held: bytes that unfinished requests hold in memory.
+    @ivar blocks: the cache of parsed header blocks, by their bytes.
+    @ivar heads: the cache of parsed heads, by their bytes.
+    @ivar held: the bytes that unfinished requests, which have arrived only in part, hold in memory.
     @ivar held_max: the limit for C{held}. It is never smaller than the largest body that the application accepts.
     @ivar unfinished: the number of unfinished requests.
     """
@@ -218,6 +228,7 @@ class Rules:
         budget: Budget | None = None,
     ) -> None:
         limit = header_bytes_max if header_bytes_max > 0 else HEADER_BYTES_MAX_DEFAULT
+        # Go's server, and so Consul, accepts this much more than the configured limit.
         self.head_bytes_max = limit + HEADER_BYTES_SLACK
         self.take_body = take_body
         budget = budget or Budget()
@@ -236,6 +247,7 @@ class Rules:
         @raise RequestUnreadable: the head is malformed or too long.
         """
         size = len(data)
+        # The limit includes the four bytes of CRLF CRLF that end the head.
         if size + 4 > self.head_bytes_max:
             raise RequestUnreadable(431)
         if size > TARGET_BYTES_MAX:
@@ -248,14 +260,17 @@ class Rules:
         if block is None:
             block = _parse_block(lines)
             if len(lines) <= CACHED_BLOCK_BYTES_MAX:
+                # The last argument estimates the memory of the entry. A full cache may ignore the offer.
                 self.blocks.offer(lines, block, _BLOCK_BYTES + block.lines * _LINE_BYTES + 3 * len(lines))
         else:
             self.blocks.hits += 1
+        # 47 is "/": a usual target starts with it.
         if target[0] != 47 or method == b"CONNECT":
             target = _normalize_target(method, target)
         head = Head(method, target, block)
         if size <= CACHED_HEAD_BYTES_MAX:
-            parts = block.lines * _LINE_BYTES + target.count(b"&") * _PARAMETER_BYTES  # a head may outlast its block
+            # The estimate of the head's memory includes its header lines, which it keeps even if the block is evicted.
+            parts = block.lines * _LINE_BYTES + target.count(b"&") * _PARAMETER_BYTES
             self.heads.offer(data, head, _HEAD_BYTES + 4 * size + parts)
         return head
 
@@ -268,10 +283,19 @@ class RequestReader:
     later requests stay here, so the caller decides how far it reads ahead. After an error, the reader can no longer be
     used.
 
-    @ivar empty: there are no unread bytes, and no incomplete request.
-    @ivar client: of the requests.
-    @ivar expecting: the client waits for C{100 Continue} before it sends the body. The caller resets it.
-    @ivar waiting: a sink's Deferred to wait for. After it, the caller sets this to None and calls L{next}.
+    @ivar empty: whether there are no unread bytes, and no incomplete request.
+    @ivar client: the client's address, which each request gets.
+    @ivar expecting: whether the client waits for C{100 Continue} before it sends the body. The caller resets it.
+    @ivar waiting: the Deferred of a sink that is busy, or None. When it fires, the caller sets this to None and calls
+        L{next}.
+    @ivar _rules: the limits and caches that all connections of the listener share.
+    @ivar _data: the buffer of received bytes. It becomes a C{bytearray} when more must be appended.
+    @ivar _at: the offset of the first byte in the buffer that is not parsed yet.
+    @ivar _scanned: the offset up to which an incomplete head has been searched for its end, or 0.
+    @ivar _line_seen: whether the request line of an incomplete head has been validated.
+    @ivar _request: the request whose body is still arriving, or None.
+    @ivar _body: the reader of that body.
+    @ivar _counted: the bytes that this reader has added to the listener's count of memory for unfinished requests.
     """
 
     __slots__ = (
@@ -305,7 +329,7 @@ class RequestReader:
 
     @property
     def held(self) -> int:
-        """Bytes that L{next} has not read yet."""
+        """The number of buffered bytes that are not parsed yet."""
         return len(self._data) - self._at
 
     @property
@@ -321,7 +345,9 @@ class RequestReader:
         @raise BodyRefused: the body is too large, or its sink failed.
         """
         if self.empty:
+            # In the common case, the bytes start with a whole head, which needs no buffering.
             head, end, rest = data.partition(b"\r\n\r\n")
+            # 13 is a carriage return: empty lines before the request are skipped on the slower path below.
             if end and data[0] != 13:
                 if rest:
                     self.hold(rest)
@@ -344,18 +370,21 @@ class RequestReader:
 
     def next(self) -> Request | None:
         """
-        Parse and return the next request in the buffer, or None if it is incomplete. The errors are those of
-        L{receive}.
+        Parse and return the next request in the buffer, or None if it is incomplete.
+
+        @raise RequestUnreadable: the bytes are not a valid request.
+        @raise BodyRefused: the body is too large, or its sink failed.
         """
         if self._request is not None:
             return self._continue_body(self._request)
         data = self._data
         at = self._at
         end = data.find(b"\r\n\r\n", self._scanned or at)
+        # The head is incomplete, or an empty line comes before it (13 is a carriage return).
         if end < 0 or data[at] == 13:
             return self._buffer_partial_head()
         if data.__class__ is not bytes:
-            # The head came in parts.
+            # The head came in parts, and is complete now. Reset what was kept for it, and stop counting its memory.
             data = self._data = bytes(data)
             self._scanned = 0
             self._line_seen = False
@@ -382,7 +411,9 @@ class RequestReader:
         return self._start_body(request, block) if block.has_body else request
 
     def make_last(self) -> None:
-        """Close the connection after the request whose body is being read."""
+        """
+        Mark the request whose body is being read as the last one, so that the connection closes after its response.
+        """
         if self._request is not None:
             self._request.keep_alive = False
 
@@ -434,6 +465,7 @@ class RequestReader:
             self.empty = True
             return None
         if at != self._at:
+            # Empty lines were skipped, so parse again from behind them.
             self._at = at
             self._scanned = 0
             return self.next()
@@ -441,6 +473,7 @@ class RequestReader:
             data = self._data = bytearray(data[at:])
             self._at = 0
         start = max(self._scanned - 1, 0)
+        # Validate the request line once, as soon as it is complete.
         if not self._line_seen and data.find(b"\n", start) >= 0:
             line = bytes(data)
             if len(line) > TARGET_BYTES_MAX:
@@ -452,6 +485,7 @@ class RequestReader:
             raise RequestUnreadable(400, _LONE_LINE_FEED)
         if len(data) > self._rules.head_bytes_max:
             raise RequestUnreadable(431)
+        # The last three bytes may begin the CRLF CRLF that ends the head, so they are searched again.
         self._scanned = max(len(data) - 3, 1)
         self._count(len(data))
         return None
@@ -464,6 +498,7 @@ class RequestReader:
         @raise BodyRefused: the body is too large, or the application has refused it.
         """
         if block.flags & _EXPECT_OTHER:
+            # The Expect header asks for something other than 100-continue.
             raise RequestUnreadable(417)
         length = block.length
         if length == 0:
@@ -474,9 +509,11 @@ class RequestReader:
             limit, request.sink = self._rules.take_body(request)
             if length > limit:
                 raise BodyTooLarge(length, limit)
+            # The memory for all unfinished requests must have room for one body of the allowed size.
             if limit > self._rules.held_max and request.sink is None:
                 self._rules.held_max = limit
         except Exception as error:  # any error: the application responds to it
+            # abandon() finds the sink through this attribute, and tells it that no body will come.
             self._request = request
             self.abandon()
             raise BodyRefused(request, error) from error
@@ -488,6 +525,7 @@ class RequestReader:
         self._request = request
         self._body = BodyReader(length, limit, request.sink)
         if self.empty:
+            # No byte of the body has arrived yet, so the client may be waiting for "100 Continue".
             self.empty = False
             self._at = 0
             self.expecting = bool(block.flags & _EXPECT_CONTINUE) and request.version == 11
@@ -526,6 +564,7 @@ class RequestReader:
         self._skip(at)
         if not done:
             if request.sink is None:
+                # `taken` is the size of the body so far. 1 is added because a count of 0 means "not counted".
                 self._count(body.taken + 1)
             return None
         self._release()

@@ -1,9 +1,10 @@
 """
-The default network. It implements listeners for TCP and unix sockets, and TCP connections to IP addresses, directly on
-sockets. For everything else it uses Twisted's endpoints.
+The default network, through which an agent listens and connects. It implements listeners for TCP and unix sockets, and
+TCP connections to IP addresses, directly on sockets. For everything else it uses Twisted's endpoints.
 
 The transport of each direct connection is a L{Stream}, which makes one C{recv} and at most one C{send} in a turn of the
-reactor. Protocols are ordinary L{IProtocol}s, and run unchanged on L{ReactorNetwork}.
+reactor (one iteration of the event loop). Protocols are ordinary L{IProtocol}s. They also run unchanged on
+L{ReactorNetwork}, the network that uses only Twisted's own transports.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ TURN_ACCEPTS_MAX = 64
 ACCEPT_PAUSE_SECONDS = 1.0
 #: Errors of accept when the process or the system is out of resources.
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
-#: Takes 0.4 MB, so it is loaded for the first connection that needs it.
+#: The module of Twisted's endpoints. It takes 0.4 MB, so it is imported only for the first connection that needs it.
 _ENDPOINTS = "twisted.internet.endpoints"
 
 _log = Logger()
@@ -65,7 +66,11 @@ class DirectPort:
     """
     A listening socket. It starts and stops the factory, as Twisted's ports do.
 
-    @param unlink: path of a unix socket, which is removed when listening ends.
+    @param poller: watches the accepted connections, and calls them when they can read or write.
+    @param unlink: the path of a unix socket, which is removed when listening ends. It is empty if there is none to
+        remove.
+    @ivar _open: whether the port has been started, and is not closed yet.
+    @ivar _resume: the delayed call that ends a pause in accepting connections, or None if there is no pause.
     """
 
     def __init__(
@@ -81,12 +86,13 @@ class DirectPort:
         self._open = False
 
     def startListening(self) -> None:
+        """Start the factory, and begin to accept connections."""
         self._open = True
         self._factory.doStart()
         self._resume_accepting()
 
     def stopListening(self) -> Deferred[None]:
-        """See L{IListeningPort}. Connections stay open."""
+        """Close the listening socket at once. The connections that it has accepted stay open."""
         self.connectionLost(None)
         return succeed(None)
 
@@ -114,14 +120,14 @@ class DirectPort:
         return address_of(self._socket.family, self._socket.getsockname())
 
     def fileno(self) -> int:
-        """The socket's number, or -1."""
+        """Return the socket's file descriptor, or -1 if the socket is closed."""
         return self._socket.fileno()
 
     def logPrefix(self) -> str:
         return type(self._factory).__name__
 
     def doRead(self) -> None:
-        """Accept waiting connections, up to L{TURN_ACCEPTS_MAX}."""
+        """Accept waiting connections, up to L{TURN_ACCEPTS_MAX}. The reactor calls this when the socket is readable."""
         for _ in range(TURN_ACCEPTS_MAX):
             try:
                 connected, name = self._socket.accept()
@@ -135,12 +141,15 @@ class DirectPort:
                     return
                 continue  # the client has already disconnected
             self._start_connection(connected, name)
+            # The factory or the new protocol may have closed this port.
             if not self._open:
                 return
 
     def _start_connection(self, connected: socket.socket, name: SocketName) -> None:
         """
         Set the options of an accepted socket, and connect it to a new protocol. Close it if the factory refuses it.
+
+        @param name: the client's address, as C{accept} has returned it.
         """
         try:
             connected.setblocking(False)
@@ -165,6 +174,7 @@ class DirectPort:
         Stop accepting connections for L{ACCEPT_PAUSE_SECONDS}, because the process or the system is out of resources.
         """
         _log.error("accepting no connections for {seconds} s: {error}", seconds=ACCEPT_PAUSE_SECONDS, error=error)
+        # A LimitedFactory has a limit on its connections, which also keeps count of such failures.
         if isinstance(self._factory, LimitedFactory):
             self._factory.limit.count_failure(f"accept: {error.strerror}")
         self._reactor.removeReader(self)
@@ -180,7 +190,12 @@ class DirectPort:
 
 
 def _required_argument(name: str, positional: list[str], named: dict[str, str]) -> str:
-    """Return an argument of an endpoint string, which is given by name or as the first positional argument."""
+    """
+    Return an argument of an endpoint string, which is given by name (C{tcp:port=80}) or as the first positional
+    argument (C{tcp:80}).
+
+    @raise ValueError: the argument is missing.
+    """
     value = named.get(name) or (positional[0] if positional else "")
     if not value:
         raise ValueError(f"an endpoint description without {name}")
@@ -194,9 +209,13 @@ class DirectNetwork:
     others to Twisted's endpoints.
 
     @param reactor: an L{IReactor} whose C{seconds()} is monotonic.
-    @param poller: serves the connections of all ports. By default each port has one of its own.
+    @param poller: watches the sockets of all connections, and calls them when they can read or write. By default each
+        port gets a poller of its own.
     @param early: sockets that are listening already, by endpoint string. L{listen} uses one of them instead of opening
         a new socket.
+    @ivar _outgoing: the poller for the connections that this process opens.
+    @ivar _others: the network of Twisted's endpoints, which gets the other endpoint strings, and resolves host names.
+    @ivar _has_endpoints: whether the module of Twisted's endpoints has been imported.
     """
 
     def __init__(
@@ -205,7 +224,8 @@ class DirectNetwork:
         self.clock: IReactor = reactor
         self._early = dict(early or {})
         self._poller = poller
-        # Outgoing connections are few, and some are Raft's: none waits behind others for a poller's share of a turn.
+        # A port's poller runs only for a limited time in each turn. Outgoing connections are few, and Raft's must not
+        # wait behind others, so by default the reactor watches them itself.
         self._outgoing = poller or ReactorPoller(reactor)
         self._others = ReactorNetwork(reactor, SystemLookups(reactor).resolve_all)
         self._has_endpoints = _ENDPOINTS in sys.modules
@@ -221,6 +241,7 @@ class DirectNetwork:
         if kind == "unix":
             return maybeDeferred(self._listen_unix, positional, named, factory)
         if kind == "systemd":
+            # systemd has opened this socket, and has passed it to the process.
             return maybeDeferred(lambda: self._start_port(inherited_listener(named), factory))
         return self._others.listen(description, factory)
 
@@ -231,6 +252,7 @@ class DirectNetwork:
         An IP address is connected to directly, and a host name is resolved first. Other kinds of endpoints go to
         Twisted.
         """
+        # This is None unless the string asks for TCP to an IP address.
         destination = parse_destination(description)
         if destination is None:
             if (target := parse_tcp(description)) is not None and target.is_name:
@@ -256,12 +278,17 @@ class DirectNetwork:
         return deferToThreadPool(reactor, reactor.getThreadPool(), import_module, _ENDPOINTS).addCallback(connect)
 
     def resolve(self, name: str) -> Deferred[str]:
+        """Look up a host name, and return a Deferred of one of its IP addresses."""
         return self._others.resolve(name)
 
     def resolve_all(self, name: str) -> Deferred[list[str]]:
+        """Look up a host name, and return a Deferred of all its IP addresses."""
         return self._others.resolve_all(name)
 
     def datagrams(self, description: str, receiver: DatagramProtocol) -> Deferred[IListeningPort]:
+        """
+        Open the UDP port that an endpoint string names, and return a Deferred of it. C{receiver} gets its packets.
+        """
         return maybeDeferred(lambda: open_datagrams(*parse_datagrams(description), receiver, self.clock))
 
     def _listen_tcp(
@@ -296,6 +323,11 @@ class DirectNetwork:
             raise CannotListenError("unix", path, error) from error
 
     def _start_port(self, listener: socket.socket, factory: IProtocolFactory, unlink: str = "") -> DirectPort:
+        """
+        Begin to accept connections on a listening socket, and return its port.
+
+        @param unlink: the path of a unix socket, to remove when the port closes.
+        """
         listener.setblocking(False)
         port = DirectPort(listener, factory, self.clock, self._poller or poller_for(self.clock), unlink)
         port.startListening()

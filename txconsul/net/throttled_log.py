@@ -1,4 +1,4 @@
-"""Log what other agents and clients cause with a rate limit, so that they cannot fill the log."""
+"""A log with a rate limit, for lines that other agents and clients can cause, so that they cannot fill the log."""
 
 from __future__ import annotations
 
@@ -22,10 +22,14 @@ VALUE_CHARACTERS_MAX = 4096
 
 class _Kind:
     """
-    The lines with the same level and format in one interval.
+    The counts for one kind of log line in one interval of the rate limit. Lines are of the same kind if they have the
+    same level and format string.
 
-    @ivar left_out: since the last line that was logged, also in an earlier interval.
-    @ivar report_at: the value of C{left_out} at which a line is logged all the same.
+    @ivar ends_at: the time at which the interval ends.
+    @ivar left_out: how many lines were left out since the last one that was logged, even if that was in an earlier
+        interval.
+    @ivar report_at: the value of C{left_out} at which a line is logged despite the limit, to report that number.
+    @ivar subjects: what the logged lines were about, such as hosts, with one element for each line.
     """
 
     __slots__ = ("ends_at", "left_out", "report_at", "subjects")
@@ -39,11 +43,13 @@ class _Kind:
 
 class ThrottledLog:
     """
-    Logs at most L{LINES_MAX} lines of one kind in L{INTERVAL} seconds, and one for each subject. The next line of that
-    kind says how many were left out.
+    Logs at most L{LINES_MAX} lines of one kind in L{INTERVAL} seconds. Lines are of the same kind if they have the same
+    level and format string. Within that limit, it logs only one line for each subject, such as a host. The next line of
+    a kind that is logged says how many were left out.
 
-    @param clock: or a function that returns seconds.
-    @ivar logger: for lines that need no limit.
+    @param clock: a reactor, or a function that returns the time in seconds.
+    @ivar logger: the underlying logger, for lines that need no limit.
+    @ivar _kinds: the counts of the current interval, by level and format string.
     """
 
     def __init__(self, clock: IReactorTime | Callable[[], float], namespace: str = "txconsul.rpc") -> None:
@@ -56,8 +62,9 @@ class ThrottledLog:
         Log a line, unless its subject was already logged in this interval, or the interval has had too many lines of
         this kind. The next line that is logged says how many were left out.
 
-        @param subject: what the line is about, such as a host; None if repeated lines are of interest.
+        @param subject: what the line is about, such as a host; None to log repeated lines too, up to the limit.
         @param text: the format. It must be a constant, since it identifies the kind.
+        @param values: the values for the fields of the format.
         @return: whether the line was logged.
         """
         now = self._seconds()
@@ -65,11 +72,13 @@ class ThrottledLog:
         if kind is None or now >= kind.ends_at:
             kind = self._kinds[level, text] = _Kind(now + INTERVAL, 0 if kind is None else kind.left_out)
         if subject not in kind.subjects and len(kind.subjects) < LINES_MAX:
+            # A line without a subject gets a unique one, so that it counts for the limit and matches no other line.
             kind.subjects.add(object() if subject is None else subject)
         elif kind.left_out < kind.report_at:
             kind.left_out += 1
             return False
         else:
+            # So many lines were left out that this one is logged to report them. The next report needs ten times more.
             kind.report_at *= 10
         shown = {name: _shorten(value) for name, value in values.items()}
         if kind.left_out:
@@ -83,11 +92,12 @@ class ThrottledLog:
     error = partialmethod(emit, LogLevel.error)
 
     def failure(self, text: str, reason: Failure, /, **values: object) -> None:
-        """Log an unexpected error with its traceback, unless there were too many."""
+        """Log an unexpected error with its traceback, unless the interval has had too many lines with this format."""
         self.emit(LogLevel.critical, None, text, log_failure=reason, **values)
 
 
 def _shorten(value: object) -> object:
+    """Return the start of the text of a string or exception that is too long to log, and any other value unchanged."""
     if isinstance(value, str | Exception) and len(text := str(value)) > VALUE_CHARACTERS_MAX:
         return text[:VALUE_CHARACTERS_MAX] + "..."
     return value

@@ -1,5 +1,13 @@
 """
-C{/v1/kv/}: keys and values.
+The HTTP routes of the key-value store, below C{/v1/kv/}.
+
+A request is handled in three steps. First, a function turns its I{target} (the path with the query) into a I{request
+record}, the argument of a method such as C{KVS.Get}. That record is cached for similar requests, as C{call.prepared}.
+Second, a C{_serve} function calls the method through C{api.door}, the agent's dispatcher, which runs it here or
+forwards it to a server. Third, a C{render} function turns the method's result into the HTTP response.
+
+In the render functions, C{call.pretty} says whether the query has C{?pretty}, for indented JSON. C{responses.meta_head}
+returns the header lines with the metadata of a read, such as C{X-Consul-Index}.
 
 Source: Consul's documentation of the KV HTTP API.
 """
@@ -31,6 +39,7 @@ from txconsul.records.kv.keys import DirEntry, KeyListRequest, KeyRequest, KVSRe
 Keyed = TypeVar("Keyed", KeyRequest, "KeyWrite")
 
 _name = methodcaller("decode", "utf-8", "replace")
+#: The headers of a raw value, which keep a browser from running it as a page or a script.
 _RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Content-Type-Options: nosniff\r\n"
 
 
@@ -43,10 +52,12 @@ def _of_key(api: API, target: RequestTarget, key: bytes) -> KeyRequest:
 
 
 def _rename_key(request: Keyed, key: bytes) -> Keyed:
+    """Return a copy of a cached request record for another key, which is faster than parsing the query again."""
     return replace(request, key=key)
 
 
 def _of_prefix(api: API, target: RequestTarget, prefix: bytes) -> KeyRequest:
+    """Return the request record for C{?recurse}, which reads all keys below a prefix. The prefix may be empty."""
     return KeyRequest(options=options_of(api, target), datacenter=datacenter(api, target), key=prefix)
 
 
@@ -65,6 +76,8 @@ def _of_key_list(api: API, target: RequestTarget, prefix: bytes) -> KeyListReque
 
 
 def _serve_get(api: API, call: RouteCall, request: Request) -> object:
+    """Call C{KVS.Get} with the prepared request record, and return its result or a Deferred of it."""
+    # `control` is the Cache-Control header. It has no effect here, but a malformed one is refused.
     if call.control:
         check_cache_control(call)
     return api.door.call(kv.get.name, call.prepared, call.context)
@@ -81,6 +94,7 @@ def _render_entry(api: API, call: RouteCall, result: ReadResponse[DirEntry | Non
     head = responses.meta_head(result)
     if entry is None:
         return responses.empty_response(settings, 404, head)
+    # The last body for this call, and the entry from which that body was made.
     cached_entry, data = call.cached_body
     if cached_entry is not entry:
         if entry.value is not None and len(entry.value) > responses.CACHED_BODY_BYTES_MAX:
@@ -88,6 +102,7 @@ def _render_entry(api: API, call: RouteCall, result: ReadResponse[DirEntry | Non
         data = responses.format_json(settings, b"[%b]" % json.encode(entry), call.pretty)
         responses.cache_body(api, call, entry, data)
     else:
+        # Count the hit for the cache's metrics.
         api.bodies.hits += 1
     return HTTPResponse(200, settings.common_head + head + responses.JSON, data)
 
@@ -105,6 +120,7 @@ def _render_entries(api: API, call: RouteCall, result: ReadResponse[Iterable[Dir
     rows = result.value
     if not rows:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
+    # view_response encodes the entries as JSON, and caches that JSON with the result. They need no conversion.
     return responses.view_response(api, call, result, responses.unchanged, responses.meta_head(result))
 
 
@@ -113,19 +129,17 @@ def _render_keys(api: API, call: RouteCall, result: ReadResponse[Iterable[bytes]
     keys = result.value
     if not keys and call.prepared.prefix:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
+    # view_response converts the keys with _names, encodes them as JSON, and caches that JSON with the result.
     return responses.view_response(api, call, result, _names, responses.meta_head(result))
 
 
 def _names(keys: Iterable[bytes]) -> Iterable[str]:
+    """Return the keys as text for the JSON response. Bytes that are not valid UTF-8 become replacement characters."""
     return map_rows(_name, keys)
 
 
 def _refuse_conflict(target: RequestTarget, *names: str) -> None:
-    """
-    Raise L{BadRequest} if the query has more than one of the parameters C{names}, which exclude each other.
-
-    @raise BadRequest: two parameters exclude each other.
-    """
+    """Raise L{BadRequest} if the query has more than one of the parameters C{names}, which exclude each other."""
     if len(target.query.keys() & names) > 1:
         pairs = [(name, parameter) for name, values in sorted(target.query.items()) for parameter in values]
         query = urlencode(pairs, encoding="utf-8", errors="surrogateescape")
@@ -141,7 +155,14 @@ def _parse_uint(target: RequestTarget, name: str) -> int:
 
 
 class KeyWrite(Struct, frozen=True, gc=False):
-    """What the path and the query say about the write of a key; see L{KVSRequest} and L{DirEntry}."""
+    """
+    What the path and the query say about the write of a key. It lacks the value, so it can be cached for many requests.
+
+    @ivar op: C{set}, C{cas} (check-and-set), C{lock} or C{unlock}.
+    @ivar flags: a number that the client stores with the key.
+    @ivar session: for C{lock} and C{unlock}, the ID of the session that acquires or releases the key's lock.
+    @ivar modify_index: for C{cas}, the index that the key's last change must have.
+    """
 
     datacenter: str
     key: bytes
@@ -165,7 +186,9 @@ def prepare_put(api: API, target: RequestTarget, key: bytes) -> KeyWrite:
     The parameters C{cas} (check-and-set), C{acquire} and C{release} (of a lock) each select another operation than
     C{set}.
     """
-    options_of(api, target)  # a write ignores them, but refuses malformed ones
+    # A write ignores the options of reads, such as ?wait, but refuses malformed ones.
+    options_of(api, target)
+    # Refuse both ?ns and ?partition, which only Consul Enterprise supports.
     BOTH.check_query(target)
     if not key:
         raise BadRequest("Missing key name")
@@ -183,6 +206,7 @@ def prepare_put(api: API, target: RequestTarget, key: bytes) -> KeyWrite:
 
 def _serve_put(api: API, call: RouteCall, request: Request) -> object:
     """Call C{KVS.Apply} with the prepared write, and the request's body as the value."""
+    # `control` is the Cache-Control header. It has no effect here, but a malformed one is refused.
     if call.control:
         check_cache_control(call)
     write: KeyWrite = call.prepared
@@ -190,9 +214,14 @@ def _serve_put(api: API, call: RouteCall, request: Request) -> object:
 
 
 def render_write_result(api: API, call: RouteCall, applied: object) -> HTTPResponse:
-    """Render whether a write or deletion of keys was applied, as C{true} or C{false}."""
-    if applied is False or call.pretty:  # None, of changes without a condition, is true as well
+    """
+    Render whether a write or deletion of keys was applied, as C{true} or C{false}.
+
+    @param applied: the result of C{KVS.Apply}. It is None for a change without a condition, which is always applied.
+    """
+    if applied is False or call.pretty:
         return responses.json_value(api.settings, applied is not False, call.pretty)
+    # The most common response is built only once.
     return api.true_response
 
 
@@ -201,7 +230,9 @@ def _prepare_delete(api: API, target: RequestTarget, key: bytes) -> KVSRequest:
     Return the request record for a C{DELETE}: of one key, of all keys below a prefix (C{?recurse}), or of one key only
     if it has a given index (C{?cas}).
     """
+    # A write ignores the options of reads, such as ?wait, but refuses malformed ones.
     options_of(api, target)
+    # Refuse both ?ns and ?partition, which only Consul Enterprise supports.
     BOTH.check_query(target)
     _refuse_conflict(target, "recurse", "cas")
     op, index = "delete", 0

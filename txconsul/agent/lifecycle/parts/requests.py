@@ -1,7 +1,17 @@
 """
-The parts that handle calls of methods: the door of a server or a client, and the caches around it.
+Builds the parts of an agent that handle calls of methods, which are named operations such as C{KVS.Get}.
 
-docs/internals/tour.md shows how a read passes them.
+Every call goes through the I{door}, the agent's dispatcher, which runs it here or forwards it to a server. The door
+belongs to the I{delegate}, the service that does what differs between a server and a client agent. In front of the door
+is the I{agent cache}, which keeps responses for C{?cached} and for the proxies of the service mesh. A client agent can
+also keep I{stored} data in its data directory (certificates, permissions of tokens, and responses), with which it can
+restart while no server responds.
+
+Two groups of parts are built earlier, and passed to the functions here. C{basic} has the configuration, the clock, the
+metrics and the agent's own state, and C{basic.parent} is the service that starts and stops all parts. C{cluster} has
+the gossip pools, and the routing of calls to servers.
+
+docs/internals/tour.md shows how a read passes these parts.
 """
 
 from __future__ import annotations
@@ -43,11 +53,21 @@ class RequestParts:
     """
     Builds and holds the parts that a request passes, from the agent cache to the state or to another agent.
 
-    @ivar delegate: the agent's role in the datacenter, server or client.
-    @ivar server: None in a client agent.
-    @ivar door: gets all requests, through the rate limits; C{context} is what the door needs.
-    @ivar token_guard: gets each change of the agent's tokens.
-    @ivar leaves: the leaf certificates of the agent's services.
+    @ivar delegate: the service for the agent's role, server or client agent.
+    @ivar server: the service with Raft and the replicated state. It is None in a client agent.
+    @ivar door: the delegate's door behind its rate limits, for requests of this agent and its clients.
+    @ivar context: what the door and the methods use of this agent.
+    @ivar cache: the agent cache.
+    @ivar coalescer: lets equal blocking queries (long polls) share one call to a server.
+    @ivar contact: detects when the servers are back after an outage.
+    @ivar token_guard: checks each change of the ACL tokens that the agent itself uses.
+    @ivar proxy_tokens: the ACL token that each registered proxy has used last.
+    @ivar leaves: the leaf certificates, with which the agent's services prove their names in the service mesh.
+    @ivar signing: what is needed to request these certificates.
+    @ivar _owners: records which services need a certificate or a token. Only those that a service needs are stored.
+    @ivar _stored_tokens: keeps the permissions of tokens on disk, or None if they are not stored.
+    @ivar _remote_tokens: requests tokens from servers, and caches them. A server has one only outside the primary
+        datacenter, for the primary's tokens.
     """
 
     def __init__(self, basic: BasicParts, cluster: ClusterParts) -> None:
@@ -68,13 +88,16 @@ class RequestParts:
         )
         self.delegate.setServiceParent(basic.parent)
         self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
+        # `load` measures whether this agent or its servers are busy.
         self.context.load.cpu_seconds = basic.environment.cpu_seconds
         self.context.load.ask_servers = partial(ask_servers, self.context, cluster.routing)
         self.token_guard = _token_guard(basic, self.delegate.door.call)
         cluster.pools.listen(self.delegate.on_event)
         if self.server is None and isinstance(resolver := self.context.token_resolver, RemoteTokenResolver):
+            # A client agent tells the servers about uses of cached tokens, which they would not see otherwise.
             resolver.on_unseen_use = partial(self._report_first_use, resolver, basic, cluster)
         basic.metrics.gauges(self.delegate.gauges)
+        # A server regularly writes the time to this file, so that its next start can tell how long it was away.
         if (path := last_seen_file(configuration)) is not None:
             LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
 
@@ -84,8 +107,11 @@ class RequestParts:
         self.cache = agent_cache(
             configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has, self._has_expired, responses
         )
+        # When no proxy uses a token any more, the cache may evict what was read with that token.
         self.proxy_tokens.on_unused = self.cache.release_token
-        basic.local.service_changed = self.proxy_tokens.service_changed  # until RegisteredProxies passes it on
+        # Forget a proxy's token when the proxy is deregistered. RegisteredProxies later takes over this callback, and
+        # passes its calls on.
+        basic.local.service_changed = self.proxy_tokens.service_changed
         measure(self.cache, basic.metrics)
         self.contact = self._watch_servers(basic, cluster)
         self.signing = SigningContext(
@@ -123,15 +149,20 @@ class RequestParts:
             await tokens.update_stored(token)
 
     def _has_expired(self, token: str) -> bool:
-        """Return whether a cached token has expired. A server that stores the tokens finds that in its own state."""
+        """
+        Return whether a token that this agent has cached from a server has expired. The result is false if the agent
+        has no such cache. A server that has the tokens in its own state checks their expiry there.
+        """
         return self._remote_tokens is not None and self._remote_tokens.has_expired(token)
 
     def _report_first_use(
         self, resolver: RemoteTokenResolver, basic: BasicParts, cluster: ClusterParts, accessor: str
     ) -> None:
         """
-        Create the service that reports uses of tokens to the servers, and give it the first use. It is imported only
-        now, because most agents never need it.
+        Create the service that tells the servers which cached tokens are in use, and give it the first such token.
+        Later uses go to that service directly. Its module is imported only now, because most agents never need it.
+
+        @param accessor: the accessor ID of the token, which identifies it without revealing its secret.
         """
         from txconsul.agent.tokens.token_use_sender import TokenUseSender
 
@@ -145,7 +176,9 @@ class RequestParts:
         Create the service that detects when the servers are back after an outage. Connect its signal to the parts that
         then act at once: cached tokens and responses are renewed, and held requests are repeated.
         """
+        # `back` is the signal. Parts report failed requests to it, and its listeners are called when the outage ends.
         configuration, back = basic.configuration, basic.servers_back
+        # With ACLs, the primary datacenter is watched too, since tokens come from there.
         primary = configuration.primary_datacenter if configuration.acl.enabled else ""
         rng = Random(f"{basic.stores.node_id} contact")
         contact = ServerContact(
@@ -156,6 +189,7 @@ class RequestParts:
             back.listen(self._remote_tokens.expire_all)
         self.cache.on_unavailable = back.report_failure
         back.listen(self.cache.retry_now)
+        # The door pauses before it retries a request. A long pause suggests an outage, and leader_changed ends it.
         self.delegate.door.on_long_pause = back.report_failure
         back.listen(self.delegate.door.leader_changed)
         return contact
@@ -179,16 +213,23 @@ class RequestParts:
             clock,
             basic.configuration.dns.use_cache,
             has_expired=lambda secret: tokens is not None and tokens.has_expired(secret, basic.environment.wall_ns()),
+            # Whether a token's permissions should be stored but are missing, so that its expiry is unknown.
             lacks_token=lambda secret: tokens is not None and tokens.lacks(secret),
         )
         if tokens is not None:
+            # When a server refuses a token, delete the responses that were stored for it.
             tokens.on_refused.append(responses.delete_token)
+            # Stored permissions are used when no server responds. The request should not wait for the servers a second
+            # time before it gets a stored response.
             tokens.on_used = responses.on_servers_tried
         return responses
 
     def _make_client(self, basic: BasicParts, cluster: ClusterParts) -> ClientDelegate:
         """
-        Create the delegate of a client agent. With C{use_streaming_backend}, L{HealthStreams} gets its queries first.
+        Create the delegate of a client agent.
+
+        With the setting C{use_streaming_backend}, blocking queries first pass L{HealthStreams}. It serves those about
+        the health of services from a gRPC stream of changes, and passes all others on to the coalescer.
         """
         self._stored_tokens, streams = _stored_tokens(basic), None
         if basic.configuration.use_streaming_backend:
@@ -200,11 +241,13 @@ class RequestParts:
                 basic.clock,
                 rng=basic.rng,
                 metrics=basic.metrics,
+                # The worker thread that imports the modules for gRPC when the first stream is needed.
                 importer=basic.stores.configuration,
                 budget=basic.budget,
             )
             streams.setServiceParent(basic.parent)
             cluster.pools.listen(streams.on_event)
+            # Check the servers that the streams use, so that a stream leaves a server that has lost its leader.
             cluster.routing.leader_checks.users.append(streams)
         return ClientDelegate(
             basic.configuration,
@@ -247,19 +290,24 @@ class RequestParts:
             registration=registration_of(basic.configuration, basic.stores.node_id),
             failed=basic.failed,
             guards=_server_guards(basic, cluster),
+            # Whether this is the first server of a new secured datacenter, which elects itself.
             is_founding=basic.secured is not None and basic.secured.founding is not None,
         )
         if cluster.single_port is not None:
+            # The WAN gossip port also accepts RPC connections, and passes them to the code of the server port.
             cluster.single_port.server = delegate.port
         self.server = server = delegate.server
         cluster.routing.forwarder.leader_address = lambda: server.consensus.leader_address
+        # The memory limit of a server's caches grows with the number of service instances.
         basic.cache_budget.count_instances = lambda: len(server.store.tables.services.rows)
         basic.metrics.gauges(lambda: disk_gauges(server, basic.disk_usage))
         consensus, stores, warnings = server.consensus, basic.stores, basic.warnings
+        # This service warns if the server's Raft data is of a group that does not include this server.
         OwnGroupCheck(consensus, lambda: delegate.departing.has_started, warnings, basic.clock).setServiceParent(
             delegate
         )
         if (directory := stores.data_directory) is not None:
+            # This service writes to the file raft-progress how far the server has come in the Raft log.
             recorder = ProgressRecorder(directory, consensus, stores.log, warnings, basic.clock, stores.worker)
             recorder.setServiceParent(delegate)
         return delegate
@@ -267,8 +315,11 @@ class RequestParts:
 
 def _server_guards(basic: BasicParts, cluster: ClusterParts) -> Callable[[ServerContext], ServerGuards]:
     """
-    Return the factory for a server's L{ServerGuards}. Only an agent that is not in a secured cluster gets
-    C{OpenGuards}. The others get C{SecuredGuards}.
+    Return the factory for a server's L{ServerGuards}: its checks of new members, of the addresses of servers, and of
+    restored snapshots.
+
+    In a secured cluster, where each agent has a certificate of its own, these are the C{SecuredGuards}. Any other
+    cluster gets C{OpenGuards}, which believe gossip and accept snapshots as they are.
     """
     if not basic.configuration.is_secured:
         from txconsul.leader.guards import OpenGuards
@@ -281,8 +332,12 @@ def _server_guards(basic: BasicParts, cluster: ClusterParts) -> Callable[[Server
 
 def _token_guard(basic: BasicParts, ask: Ask) -> TokenGuard:
     """
-    Return the guard that checks each change of the agent's own tokens. An agent that is not in a secured cluster gets
-    L{OpenTokenGuard} instead.
+    Return the guard that checks each change of the ACL tokens that the agent itself uses.
+
+    In a secured cluster, the guard keeps a management token, which has all permissions, from becoming the default token
+    for HTTP or DNS requests. In any other cluster, it accepts all tokens.
+
+    @param ask: calls a method through the door.
     """
     if not basic.configuration.is_secured:
         return OpenTokenGuard(basic.tokens)
@@ -295,8 +350,8 @@ def _token_guard(basic: BasicParts, ask: Ask) -> TokenGuard:
 
 def _count_agents(lan: GossipPool) -> int:
     """
-    Return the number of agents in the LAN pool, including members of the last run that this agent has not met again. It
-    is 0 while the pool is not open.
+    Return the number of agents in the LAN pool, including the members that this agent knew before its restart and has
+    not met again. It is 0 while the pool is not open.
     """
     return 0 if lan.node is None else len(lan.node.members) + len(lan.missing_members())
 
@@ -307,6 +362,7 @@ def _stored_tokens(basic: BasicParts) -> StoredTokens | None:
     what earlier runs have stored, and return None.
     """
     stored, acl = basic.stored, basic.configuration.acl
+    # down_policy says what applies while no server responds. The values in EXTENDING keep using cached permissions.
     if stored.is_enabled and acl.enabled and acl.down_policy in EXTENDING:
         return StoredTokens(stored, basic.owners, basic.unconfirmed, basic.clock)
     stored.when_loaded().addCallback(lambda _: delete_stored_tokens(stored))
