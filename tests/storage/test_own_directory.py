@@ -7,7 +7,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.errors import DiskFull
+from txconsul.errors import DiskFailed, DiskFull
 from txconsul.records.raft.log import Configuration, Entry
 from txconsul.storage import directory
 from txconsul.storage.directory import OpenDirectory, OwnDirectory
@@ -79,6 +79,72 @@ class DirectoryTests(SynchronousTestCase):
         self.successResultOf(self.add_segment())
         stable.store(2, "b")
         self.assertEqual((stable.load(), (self.raft / "vote").exists()), ((2, "b"), False))
+
+    def vote_and_move(self):
+        """Store a vote and an entry, and move the directory. Return the store of the vote, and the new path."""
+        stable = StableStore(str(self.raft / "vote"), files=self.files)
+        stable.store(2, "a")
+        self.add_entry()
+        return stable, self.raft.rename(self.data / "raft.old")
+
+    def add_entry(self):
+        """Append an entry that is too small to need a segment of its own."""
+        self.log.append([Entry(index=self.log.last + 1, term=1, data=b"")])
+        return self.log.sync()
+
+    def votes(self):
+        return sorted(path.name for path in self.raft.glob("vote*"))
+
+    def test_voteAfterCopy(self):
+        """A copy in the directory's place loses its vote when the original gets a newer one."""
+        stable, moved = self.vote_and_move()
+        shutil.copytree(moved, self.raft)
+        stable.store(7, "b")
+        self.assertEqual((self.votes(), StableStore(str(moved / "vote")).load()), (["vote.stale"], (7, "b")))
+
+    def test_entryAfterCopy(self):
+        """An append to the open segment renames the vote of a copy, also if that has appeared after other writes."""
+        _, moved = self.vote_and_move()
+        self.add_entry()
+        shutil.copytree(moved, self.raft)
+        self.successResultOf(self.add_entry())
+        self.assertEqual((self.votes(), len(self.log.needed_files())), (["vote.stale"], 1))
+
+    def test_copyOfDeleted(self):
+        """A copy also loses its vote if the original is deleted."""
+        _, moved = self.vote_and_move()
+        shutil.copytree(moved, self.raft)
+        shutil.rmtree(moved)
+        self.successResultOf(self.add_entry())
+        self.assertEqual(self.votes(), ["vote.stale"])
+
+    def test_secondCopy(self):
+        """A vote that was renamed earlier is not overwritten."""
+        _, moved = self.vote_and_move()
+        for _ in range(2):
+            shutil.copytree(moved, self.raft, dirs_exist_ok=True)
+            self.add_entry()
+        self.assertEqual(self.votes(), ["vote.stale", "vote.stale.stale"])
+
+    def test_readOnlyCopy(self):
+        """A write is not acknowledged if the vote of a copy cannot be renamed."""
+        stable, moved = self.vote_and_move()
+        shutil.copytree(moved, self.raft)
+
+        def refuse(files, old, new):
+            raise OSError(errno.EROFS, "Read-only file system")
+
+        self.patch(Files, "rename", refuse)
+        self.assertRaises(DiskFailed, stable.store, 7, "b")
+
+    def test_sameFilesInNewDirectory(self):
+        """The vote stays if the files themselves were moved into a new directory at the path."""
+        stable, moved = self.vote_and_move()
+        self.raft.mkdir()
+        for path in list(moved.iterdir()):
+            path.rename(self.raft / path.name)
+        stable.store(7, "b")
+        self.assertEqual(StableStore(str(self.raft / "vote")).load(), (7, "b"))
 
     def test_otherFileSystem(self):
         """Nothing makes the directory again on another file system."""

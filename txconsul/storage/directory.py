@@ -11,7 +11,8 @@ The data directory: its lock, its format version and its layout.
 
 An agent keeps working when the directory is deleted, moved or unmounted, so that its state can still be saved. A
 deleted directory is made again when a new file needs it, but only on the file system where it was. C{raft/vote} is
-never made again. So every release refuses to start with the part of the log that such a directory has.
+never made again. So every release refuses to start with the part of the log that such a directory has. If a copy
+takes the place of C{raft/}, the next write renames the copy's C{vote}, so that a start refuses the copy too.
 """
 
 from __future__ import annotations
@@ -248,6 +249,7 @@ class OpenDirectory(OwnDirectory):
         self._descriptor = os.open(path, _DIRECTORY | os.O_CLOEXEC)
         self._kept: dict[str, int] = {}
         self._lock = Lock()
+        self._marking_copy = Lock()
 
     def release(self) -> None:
         """Close the directory and the kept files, when no thread uses them any more. A second call has no effect."""
@@ -257,13 +259,18 @@ class OpenDirectory(OwnDirectory):
             os.close(self._descriptor)
             self._descriptor = -1
 
+    def _is_in_place(self) -> bool:
+        """Return whether the path still leads to the open directory."""
+        with suppress(OSError):
+            return os.path.samestat(os.stat(self._path), self._status)
+        return False
+
     def _moved(self, path: str) -> str:
         """Return a path relative to the open directory if that is elsewhere now; empty if the path itself is right."""
         if self._descriptor < 0 or not (os.path.abspath(path) + os.sep).startswith(self._path + os.sep):
             return ""
-        with suppress(OSError):
-            if os.path.samestat(os.stat(self._path), self._status):
-                return ""
+        if self._is_in_place():
+            return ""
         with suppress(FileNotFoundError):
             if self._list_moved(os.curdir):  # a deleted directory is empty
                 return os.path.relpath(path, self._path)
@@ -275,6 +282,39 @@ class OpenDirectory(OwnDirectory):
             return sorted(os.listdir(descriptor))
         finally:
             os.close(descriptor)
+
+    def _is_copy(self, path: str) -> bool:
+        """Return whether a file exists at a path, but belongs to a copy of the open directory."""
+        with suppress(OSError):
+            found, kept = os.stat(path), self._kept.get(path)
+            return bool(self._moved(path)) or (kept is not None and not os.path.samestat(found, os.fstat(kept)))
+        return False
+
+    def _mark_copy_as_stale(self) -> None:
+        """
+        Rename the vote of a copy that has taken the directory's place, since that copy lacks the last write.
+
+        @raise OSError: a start might still accept the copy, so the write must not be acknowledged.
+        """
+        if self._is_in_place():
+            return
+        vote = os.path.join(self._path, "vote")
+        with self._marking_copy:
+            if not self._is_copy(vote):
+                return
+            stale = f"{vote}.stale"
+            while os.path.lexists(stale):
+                stale += ".stale"
+            _log.error(
+                "{path} was replaced by a copy, which lacks this server's newest writes. Renaming its vote to {stale},"
+                " so that no server starts with it. Run 'txconsul snapshot save FILE', stop the server, and put the"
+                " original directory back. If that is gone, replace the server",
+                path=self._path,
+                stale=stale,
+            )
+            at_path = Files()
+            at_path.rename(vote, stale)
+            at_path.sync_directory(self._path)
 
     def keep_open(self, path: str) -> None:
         """See L{Files.keep_open}."""
@@ -324,9 +364,14 @@ class OpenDirectory(OwnDirectory):
         else:
             super().remove_directory(path)
 
+    def sync_data(self, descriptor: int) -> None:
+        super().sync_data(descriptor)
+        self._mark_copy_as_stale()
+
     def sync_directory(self, path: str) -> None:
         with suppress(FileNotFoundError):  # a deleted directory has no names to sync
             super().sync_directory(path)
+        self._mark_copy_as_stale()
 
     def list(self, path: str) -> list[str]:
         return self._list_moved(name) if (name := self._moved(path)) else super().list(path)

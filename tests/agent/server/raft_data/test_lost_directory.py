@@ -65,6 +65,18 @@ class LostDirectoryTests(SynchronousTestCase):
                 with self.assertRaises(Corrupt, msg=steps), accepted(path, MANY_SEGMENTS, id):
                     pass
 
+    def test_replacedByCopy(self):
+        """A start refuses a copy that has taken the place of C{raft/}, and has all writes with the original."""
+        group = self.group(1)
+        path = group.paths[0]
+        with group.running(killed=True):
+            shutil.copytree((path / "raft").rename(path / "raft.old"), path / "raft")
+            self.write(group, 1)
+        self.assertIn("raft/vote", str(self.assertRaises(Corrupt, start, path, MANY_SEGMENTS)))
+        (path / "raft").rename(path / "raft.copy")
+        (path / "raft.old").rename(path / "raft")
+        self.assertEqual(start(path, MANY_SEGMENTS), (group.words, True))
+
     def test_moved(self):
         """A moved directory gets all later changes, and nothing is made at its former path."""
         for size, steps in ((1, "segments snapshot segments snapshot segments"), (3, "segments snapshot election")):
