@@ -151,6 +151,36 @@ class ReturningSourceTests(MovingTestCase):
 
 
 @slow
+class BrokenRuleTests(MovingTestCase):
+    """dc2 has taken over from dc1, and has a second rule for keys of dc1, whose token is not valid."""
+
+    def setUp(self):
+        super().setUp()
+        self.federate(acl=acl(enable_token_replication=True), **NO_MESH)
+        self.primary.kill()
+        broken = {"prefix": "h/", "source_datacenter": "dc1", "token": "unknown"}
+        self.secondary.configuration["kv_replication"] = [*self.secondary.configuration["kv_replication"], broken]
+        self.set_primary("dc2", self.secondary)
+
+    def let_source_return(self):
+        self.set_primary("dc2", self.primary)
+        self.put(self.primary, "kv/g/late", "1")
+
+    def test_otherRule(self):
+        """The other rule works when dc1 returns."""
+        self.let_source_return()
+        self.cluster.until(lambda: self.has("kv/g/late"), 20)
+
+    def test_written(self):
+        """A write that cannot be compared pauses replication until the confirmation."""
+        self.put(self.secondary, "kv/h/new", "2")
+        self.let_source_return()
+        self.cluster.until(lambda: self.paused() == ["dc1"], 20)
+        self.assertEqual(self.command("operator", "datacenter", "confirm-primary", "-source=dc1", "-yes").status, 0)
+        self.cluster.until(lambda: self.has("kv/g/late"), 20)
+
+
+@slow
 class LocalTokenTests(SourceTestCase):
     """The replication token of dc2 is a local one."""
 

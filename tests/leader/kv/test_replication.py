@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import maybeDeferred
+from twisted.internet.defer import fail, maybeDeferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
@@ -240,14 +240,49 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.assertEqual(self.keys(), {})
 
     def test_rateOfZero(self) -> None:
-        """A limit that refuses everything is reported. Afterwards, the confirmed batches are not requested again."""
+        """A limit that refuses everything is reported. Afterwards, only one confirmed key is requested again."""
         duty, bucket, accepted = self.delete_under_limit(100, 6.4)
         bucket.rate = 0
         self.wait(16)
         self.assertEqual((len(self.keys()), duty.status.error), (100, RetryElsewhere.text))
         bucket.rate = 50
         self.wait(5)
-        self.assertEqual((self.keys(), len(accepted), duty.status.error), ({}, 100, ""))
+        self.assertEqual((self.keys(), len(accepted), duty.status.error), ({}, 101, ""))
+
+    def confirm_and_fail(self) -> KeyReplicator:
+        """Delete two copied keys at the source. The round confirms that, and then fails, as do the next ones."""
+        self.write(self.there, g_a="1", g_b="1")
+        duty = self.follow()
+        self.failing = self.patch(duty.source, "before_applying", lambda version: fail(NoPathToDatacenter()))
+        self.write(self.there, "delete-tree", g_=None)
+        self.wait()
+        return duty
+
+    def keys_after_hidden_return(self, rules: str) -> set[str]:
+        """Let the source have C{g/b} again, with these rules for the token. Return the keys here after a round."""
+        self.write(self.there, g_b="1")
+        restrict(self.there, rules)
+        self.failing.restore()
+        self.wait(5)
+        return {*self.keys()}
+
+    def test_hiddenAfterFailure(self) -> None:
+        """Keys stay that were absent in a failed round, and are hidden now."""
+        self.confirm_and_fail()
+        self.assertEqual(self.keys_after_hidden_return(""), {"g/a", "g/b"})
+
+    def test_someHiddenAfterRestore(self) -> None:
+        """After the source's index has gone back, each key is requested again."""
+        self.write(self.there, x="1", y="1", z="1")
+        self.confirm_and_fail()
+        self.there = Served()
+        self.assertIn("g/b", self.keys_after_hidden_return('key "g/a" { policy = "read" }'))
+
+    def test_someHiddenAfterReplacement(self) -> None:
+        """After the source has got new servers, each key is requested again."""
+        duty = self.confirm_and_fail()
+        self.patch(duty.source, "before_query", lambda min_index: succeed(1))
+        self.assertIn("g/b", self.keys_after_hidden_return('key "g/a" { policy = "read" }'))
 
     def test_returnedWhileWaiting(self) -> None:
         """A key that the source has again when it is requested is not deleted here."""

@@ -81,6 +81,8 @@ class KeyReplicator(Replication):
         self._keys = 0
         #: The keys that the source has confirmed to lack, in rounds that have failed afterwards.
         self._absent: set[bytes] = set()
+        #: The source's version and index in the last round.
+        self._source_version = self._source_index = 0
         self._check_at = 0.0
         self._last_success = NO_TIME
         #: Since when the keys may differ; None while they are equal.
@@ -155,11 +157,18 @@ class KeyReplicator(Replication):
         return ReplicationLoss(self.subject, len(gone) + len(overwritten))
 
     async def count_undone_writes(self, index: int) -> int:
-        """Count the keys that were written here after an index, and that a round would now delete or overwrite."""
+        """
+        Count the keys that were written here after an index, and that a round would now delete or overwrite. If the
+        source's keys cannot be read, count all that were written after the index.
+        """
         server = self._server
-        gone, changed = await self._compare()
-        keys = await server.slices.run(_stored_keys(server.store, changed))
-        return await server.slices.run(_count_newer(server.store, gone + keys, index))
+        try:
+            gone, changed = await self._compare()
+        except TxconsulError:
+            keys = await server.slices.run(_copies_without(server.store, self._settings, set()))
+        else:
+            keys = gone + await server.slices.run(_stored_keys(server.store, changed))
+        return await server.slices.run(_count_newer(server.store, keys, index))
 
     async def pending_deletions(self) -> PendingDeletions:
         gone, changed = await self._compare()
@@ -190,6 +199,9 @@ class KeyReplicator(Replication):
         del response  # others may have it, so only the copy of the list can be emptied
         if index != min_index:
             self._mark_behind()
+        if version != self._source_version or index < self._source_index:  # it was replaced or restored
+            self._absent.clear()
+        self._source_version, self._source_index = version, index
         self._keys = len(rows)
         gone, changed = await server.slices.run(differences(server.store, settings, rows))
         if token.is_anonymous and not hidden:
@@ -226,21 +238,26 @@ class KeyReplicator(Replication):
     async def _confirm_deleted(self, keys: list[bytes]) -> list[bytes] | None:
         """
         Ask the source for each of these local keys, which its list lacks. Under a rate limit that takes long, so a key
-        may have appeared since. After an error, the next round asks only for the rest.
+        may have appeared since. After an error, the next round asks for the rest, and for one of the confirmed keys,
+        which shows whether the token has lost its permission.
 
         @return: those that the source does not have; None if the token may not read one of the keys.
         """
         settings = self._settings
         prefix, length = settings.prefix.encode(), len(settings.destination.encode())
-        unknown = [key for key in keys if key not in self._absent]
+        repeated = [*islice(filter(self._absent.__contains__, keys), 1)]
+        unknown = repeated + [key for key in keys if key not in self._absent]
         for start in range(0, len(unknown), REQUESTS_AT_ONCE):
             batch = unknown[start : start + REQUESTS_AT_ONCE]
             requests = [KeyRequest(datacenter=self.datacenter, key=prefix + key[length:]) for key in batch]
             responses = await read_each(self._server, get_entry, requests, settings.token)
             for key, response in zip(batch, responses, strict=True):
                 if response is None:
+                    self._absent.clear()
                     return None
-                if not response.value:
+                if response.value:
+                    self._absent.discard(key)
+                else:
                     self._absent.add(key)
         return [key for key in keys if key in self._absent]
 
