@@ -1,12 +1,18 @@
 """
 HashiCorp's msgpack: the encoding of RPC bodies, log commands and snapshot records.
 
-It uses the old specification, whose raw type is for both text and bytes. The keys of a map are sorted. Fields are
-written even if they are zero, unless marked C{OMIT_WIRE}. Decoding is as tolerant as in Go: an unknown key is ignored,
-a missing or nil value gives the field's default, and a value of another type is refused.
+It uses msgpack's old specification, which has one type for both text and bytes. The keys of a map are sorted. Fields
+are written even if they are zero, unless marked C{OMIT_WIRE}. Decoding is as tolerant as in Go: an unknown key is
+ignored, a missing or nil value gives the field's default, and a value of another type is refused.
+
+A I{record} is an immutable structure with typed fields. A field's C{wire} is its name in msgpack, and its C{attribute}
+its name in Python. A I{shape} describes a declared type: C{shape.kind} says whether it is a scalar, list, map and so
+on, and C{shape.of} is the scalar's type, the record's class, or the shape of the items. I{Plain values} are the dicts,
+lists and scalars that the library C{msgpack} handles.
 
 For each record class, an encoding and a decoding function are compiled from the declaration (like C{__init__} in
-dataclasses and attrs). This takes 0.6 us for a KV command, compared with 1.6 us for a generic traversal.
+dataclasses and attrs). This takes 0.6 us for a KV command, compared with 1.6 us for a generic traversal. The variable
+C{names} always holds the globals of such generated code.
 
 Source: docs/internals/wire/rpc.md, section 3.
 """
@@ -54,7 +60,8 @@ def pack(value: object) -> bytes:
     """
     packed: bytes
     try:
-        packed = _strict_packer.pack(value)  # in half the time: an error handler makes the packer copy each string
+        # The strict packer takes half the time, but refuses text that is not valid UTF-8, and unusual iterables.
+        packed = _strict_packer.pack(value)
     except (UnicodeEncodeError, TypeError):
         packed = _packer.pack(value)
     return packed
@@ -68,12 +75,18 @@ Pairs = list[tuple[object, object]]
 
 
 def _dict_by_name(pairs: Pairs) -> dict[object, object]:
-    """Create a dict; keys that are records are replaced by their names."""
+    """
+    Return a dict of the decoded pairs of a map. Consul uses records as the keys of some maps. Such a key is decoded as
+    a dict, which Python cannot hash, so it is replaced by its field C{Name}.
+    """
     return {key.get(b"Name", b"") if type(key) is dict else key: value for key, value in pairs}
 
 
 class Name(dict[str, str]):
-    """The key of a map by services, as Consul writes it: a record with the field C{Name}."""
+    """
+    A map key that is encoded as a record with the field C{Name}, as Consul does in maps whose keys are services. It is
+    a dict that can be hashed.
+    """
 
     def __hash__(self) -> int:  # type: ignore[override]
         return hash(self["Name"])
@@ -150,6 +163,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
         try:
             value = unpacker.unpack()
         except msgpack.OutOfData:
+            # The data has ended. That is an error only if bytes after the last complete message were read.
             if start != source.bytes_read:
                 raise BadMessage("the stream ends within a message") from None
             return
@@ -164,7 +178,10 @@ def encode(record: Record) -> bytes:
 
 
 def encode_new_spec(record: Record) -> bytes:
-    """Encode a record with the present specification, which distinguishes text and bytes: Go's C{WriteExt}."""
+    """
+    Encode a record by msgpack's current specification, which distinguishes text and bytes. Go's library does that with
+    its option C{WriteExt}.
+    """
     packed: bytes = _packer_new_spec.pack(to_wire(type(record))(record))
     return packed
 
@@ -194,13 +211,16 @@ def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     """
     names: dict[str, object] = {"_any": _encode_untyped}
     wire_fields = sorted([f for f in fields_of(record) if not f.hide_wire], key=lambda field: field.wire.encode())
+    # The generated function first builds a dict of the fields that are always written.
     always = ", ".join(
         f"{f.wire!r}: {_encoder_source(f.shape, f'r.{f.attribute}', names)}" for f in wire_fields if not f.omit_wire
     )
     omitted = [f for f in wire_fields if f.omit_wire]
     if not omitted:
         return _compile(f"def f(r): return {{{always}}}", names)
-    names |= {f"_empty_{f.attribute}": f.is_empty for f in omitted if f.newer}  # an optional 0 is not empty
+    # It then adds the other fields that are set, and sorts the keys again. A field that Consul 1.21 lacks (newer) has
+    # its own test for being empty, because an optional 0 counts as set there.
+    names |= {f"_empty_{f.attribute}": f.is_empty for f in omitted if f.newer}
     is_set = [f"not _empty_{f.attribute}(r.{f.attribute})" if f.newer else f"r.{f.attribute}" for f in omitted]
     any_is_set = " or ".join(is_set)
     lines = ["def f(r):", f"    d = {{{always}}}", f"    if not ({any_is_set}): return d"]
@@ -213,8 +233,8 @@ def compile_map_encoder(parts: Mapping[str, tuple[Shape, str]], arguments: str) 
     """
     Compile and return a function that builds one dict of plain values, with sorted keys, from several records.
 
-    @param parts: for each key the shape of its value and a Python expression for it.
-    @param arguments: the variables in those expressions, as in C{"r, o"}.
+    @param parts: for each key of the dict, the shape of its value and a Python expression for it, such as C{"r.name"}.
+    @param arguments: the parameter list of the compiled function, such as C{"r, o"}. The expressions use these names.
     """
     names: dict[str, object] = {"_any": _encode_untyped}
     source = ", ".join(f"{key!r}: {_encoder_source(*parts[key], names)}" for key in sorted(parts, key=str.encode))
@@ -257,6 +277,7 @@ def decoder(shape: Shape) -> Callable[[object], Any]:
 
 
 def _names_for_decoding() -> dict[str, object]:
+    """Return the globals that generated decoders start with: the helper functions, by the names that they call."""
     names: dict[str, object] = {"_bad": _raise_wrong_type, "_any": _decode_untyped, "_list": _read_list}
     names |= {"_text": _read_string, "_bytes": _read_bytes, "_map": _read_map}
     return names | {"_number": _read_int, "_float": _read_float, "_flag": _read_bool}
@@ -367,6 +388,7 @@ def _decoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
     """
     if shape.kind in (Kind.SCALAR, Kind.BYTES):
         # Almost every value has the expected type; a function call for each would take half of the time.
+        # So the source checks the type and converts inline, and calls the function "refuse" only for other types.
         wire, read, refuse = _READ[shape.of if shape.kind is Kind.SCALAR else bytes]
         return f"({read.format(expression)} if type({expression}) is {wire} else {refuse}({expression}))"
     if shape.kind is Kind.ANY:
@@ -416,6 +438,7 @@ def _raise_wrong_type(expected: str, value: object) -> NoReturn:
 
 
 def _read_string(value: object) -> str:
+    """Return a decoded msgpack string as text, keeping invalid UTF-8 as surrogates. Refuse any other type."""
     if type(value) is not bytes:
         _raise_wrong_type("string", value)
     return value.decode("utf-8", "surrogateescape")

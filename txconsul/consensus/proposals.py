@@ -38,7 +38,19 @@ _CHEAP_SYNC_SECONDS = 0.0001
 
 
 class Proposals:
-    """Collects commands, and appends them in their order."""
+    """
+    Collects commands, and appends them to the Raft log in their order.
+
+    The I{driver} carries out the Raft core's outputs, such as "store these entries", at the end of a reactor turn. That
+    is called a I{drain}.
+
+    @ivar _queued: for each queued command its encoded data, its record, and the waiter that gets its outcome.
+    @ivar _bytes: the size of the data of the queued commands.
+    @ivar _syncing: how many commands were appended since the last sync ended.
+    @ivar _is_waiting: whether the next append is delayed after a sync, so that more commands can join it.
+        C{_wait_alarm} is the timer that ends this wait.
+    @ivar _group_size: the number of queued commands at which that wait ends early; 0 if it lasts only one poll.
+    """
 
     def __init__(
         self,
@@ -52,6 +64,8 @@ class Proposals:
         """
         Start with an empty queue.
 
+        @param applier: applies committed entries to the state, and reports each result to the command's waiter.
+        @param measures: Raft's metrics, which include the durations of the recent syncs.
         @param wall: returns the time of day, encoded for the log entries.
         @param schedule_drain: asks the driver to carry out the core's outputs at the end of the turn. The driver first
             calls L{append_if_due}.
@@ -65,15 +79,18 @@ class Proposals:
         self._queued: list[tuple[bytes, object, Waiter]] = []
         self._bytes = 0
         self._first_queued_at = 0.0
-        self._syncing = 0  # commands that were appended since the last sync ended
-        self._group_size = 0  # of the group that is awaited; 0 if only a poll is
+        self._syncing = 0
+        self._group_size = 0
         self._is_waiting = False
         self._wait_alarm = Alarm(clock, self._end_wait)
 
     def add(self, data: bytes, record: object, waiter: Waiter) -> None:
         """
-        Queue a command, and schedule an append if the batch need not wait any longer. The arguments are those of
-        L{Consensus.submit<txconsul.consensus.Consensus.submit>}.
+        Queue a command, and schedule an append if the batch need not wait any longer.
+
+        @param data: the encoded command, for the log entry.
+        @param record: the same command before it was encoded.
+        @param waiter: gets the command's result by C{callback}, or its error by C{errback}.
         """
         is_first = not self._queued
         self._queued.append((data, record, waiter))
@@ -98,6 +115,7 @@ class Proposals:
         """
         synced, self._syncing = self._syncing, 0
         queued, syncs = len(self._queued), self._measures.syncs
+        # syncs[-1][1] is the duration of the last sync. After a very quick one, waiting costs more than it saves.
         if synced >= GROUP_MIN and queued < GROUP_MAX and syncs and syncs[-1][1] > _CHEAP_SYNC_SECONDS:
             self._is_waiting, self._group_size = True, min(synced + queued, GROUP_MAX)
             self._wait_alarm.start(GROUP_SECONDS)
@@ -125,6 +143,7 @@ class Proposals:
         disk has refused entries.
         """
         log = self._core.log
+        # log.durable is the index of the newest synced entry. log.refused_from is 0 unless the disk is full.
         is_synced = log.durable == log.last and not self._is_waiting
         return is_synced or self._bytes >= BATCH_BYTES or log.refused_from > 0
 
@@ -147,7 +166,11 @@ class Proposals:
         self._applier.add_proposals(first, EntryType.COMMAND, commands, records, waiters)
 
     def refuse(self, error: Callable[[], Exception]) -> None:
-        """Fail the queued commands. None of them will be applied."""
+        """
+        Fail the queued commands. None of them will be applied.
+
+        @param error: creates the exception, once for each command.
+        """
         queued, self._queued, self._bytes = self._queued, [], 0
         self._end_wait()
         for _, _, waiter in queued:

@@ -65,9 +65,30 @@ from txconsul.storage.disk_thread import Inline, Worker
 
 class RaftRunner(ConsensusStatus):
     """
-    Starts and stops the core, passes messages to it, and carries out its outputs.
+    Starts and stops the Raft core, passes messages to it, and carries out its outputs.
+
+    The core does no I/O. It queues I{outputs}, such as "store these entries" or "send this message". The I{driver}
+    takes them, and calls the handler for each type of output; one such pass is a I{drain}. An I{obstacle} is a log
+    entry that this release cannot apply, such as a command of a later release.
 
     @ivar id: this server's Raft ID.
+    @ivar is_leader: whether this server acts as the leader: it is elected, and has met no obstacle.
+    @ivar has_bootstrapped: whether this server has created its Raft group since it started.
+    @ivar obstacle: a text that describes the obstacle; empty if there is none.
+    @ivar _driver: None until the stored state is loaded and the core exists.
+    @ivar _applier: applies committed entries to the state machine, and reports the results to their proposers. Its
+        method C{give_up(index, error)} fails the proposals after an index.
+    @ivar _proposals: the commands that wait to be appended to the log.
+    @ivar _durability: writes entries, term and vote to the disk, and holds back the messages that depend on them.
+    @ivar _reads: the reads that wait until the leadership is confirmed, or until an index is applied.
+    @ivar _backlog: on a follower, tracks for how long committed entries have waited to be applied.
+    @ivar _transfer: hands the leadership to another server.
+    @ivar _snapshot_transfer: sends and receives snapshots.
+    @ivar _observers: the parts of the server that are told about changes, such as a new leader.
+    @ivar _measures: Raft's metrics.
+    @ivar _caught_up: whether the commit index has reached the leader's at least once since the start.
+    @ivar _starting: the Deferred that L{start} has returned.
+    @ivar _failure: the fatal error that has stopped Raft, or None.
     """
 
     log = Logger()
@@ -94,8 +115,11 @@ class RaftRunner(ConsensusStatus):
         """
         Connect the stores, the state machine and the transport. Nothing runs until L{start}.
 
+        @param stable_store: stores the current term, and this server's vote in it.
+        @param machine: the state machine, to which committed entries are applied.
         @param clock: a monotonic clock.
         @param wall: returns the time of day in Go's binary format of 15 bytes, for C{Entry.appended_at}.
+        @param policy: says when to take snapshots.
         @param slices: splits long work, by default into slices of 10 ms.
         @param metrics: where to register the metrics.
         @param releases: returns the txconsul releases of the servers, by id; None if all run this one.
@@ -155,7 +179,8 @@ class RaftRunner(ConsensusStatus):
         @param bootstrap: the configuration with which a server without stored state creates the group. Without it, such
             a server waits to be added to a group. All servers that bootstrap a group must use the same configuration.
             Ignored if there is stored state.
-        @param recovery: see L{Recovery}. Everything in the log counts as committed.
+        @param recovery: set if an operator replaces the list of servers, to recover from a lost quorum. Everything in
+            the log then counts as committed.
         @return: a Deferred firing when the server takes part. It fails with L{Corrupt} (the message contains the file
             name) or L{DiskFull}.
         """
@@ -196,6 +221,7 @@ class RaftRunner(ConsensusStatus):
         """Create the Raft core from the stored state, and the driver that passes each type of output to its handler."""
         if self._stopped:
             return
+        # The metadata of the newest snapshot: its index and term, and the list of servers at that index.
         meta = stored.meta
         self.core = core = RaftCore(
             self.id,
@@ -272,7 +298,8 @@ class RaftRunner(ConsensusStatus):
 
     def stop(self) -> Deferred[None]:
         """
-        Stop. Everything that waits fails with L{LeadershipLost}. The stores stay open; their owner closes them.
+        Stop Raft on this server. Waiting proposals and reads fail with L{LeadershipLost}. The stores stay open; their
+        owner closes them.
 
         @return: a Deferred firing when nothing is running any more.
         """
@@ -311,7 +338,9 @@ class RaftRunner(ConsensusStatus):
         """
         if self._stopped:
             return
+        # EntryFailed only wraps the exception that applying an entry has raised.
         cause = Failure(failure.value.__cause__) if isinstance(failure.value, EntryFailed) else failure
+        # An error of txconsul's own explains itself. Any other is logged with its traceback.
         if cause.check(TxconsulError):
             self.log.critical("Raft stopped while {doing}: {error}", doing=doing, error=cause.value)
         else:
@@ -338,7 +367,8 @@ class RaftRunner(ConsensusStatus):
         if type(message) is raft.AppendEntries and sender == core.leader and message.term == core.term:
             self._backlog.note_append(message, self._applier.applied, now)
             if self._durability.held_since is not None and self._caught_up:
-                # The core's outputs wait for the disk. Forwarding a request promises nothing, so it need not wait.
+                # All outputs of the core wait while term and vote are written to disk, LeaderChanged among them.
+                # Report the leader now: forwarding requests to it is safe without that write.
                 self._on_leader_changed(raft.LeaderChanged(sender, core.leader_address))
 
     def receive_snapshot(self, sender: str, message: raft.InstallSnapshot) -> ISnapshotReceiver:
@@ -351,13 +381,18 @@ class RaftRunner(ConsensusStatus):
         if self._driver is None or self._stopped:
             return DiscardedSnapshot()
         self.receive(sender, message)
+        # The core asks for the snapshot with an output. That request is granted only while the snapshot is marked as
+        # offered, so the outputs are carried out now, and not at the end of the turn.
         self._snapshot_transfer.offer(message)
         self._driver.drain()
         self._snapshot_transfer.offer(None)
         return self._snapshot_transfer.receiver(message)
 
     def note_refused(self, sender: str, address: str) -> None:
-        """Record that the transport has refused a request of another cluster, for L{refused_leader}."""
+        """
+        Record who has sent a request that the transport refused as coming from another cluster, and when. The property
+        L{refused_leader} reports that server.
+        """
         self.core.refused_leader, self.core.refused_at = (sender, address), self._seconds()
 
     def unreachable(self, server: str) -> None:
@@ -369,26 +404,31 @@ class RaftRunner(ConsensusStatus):
     # ---- outputs of the core ----
 
     def _schedule_drain(self) -> None:
+        """Have the driver carry out the core's outputs at the end of this reactor turn."""
         if self._driver is not None:
             self._driver.schedule_drain()
 
     def _drain(self) -> None:
+        """Have the driver carry out the core's outputs now."""
         if self._driver is not None:
             self._driver.drain()
 
     def _resume(self) -> None:
+        """Let the driver continue with the outputs that have waited for term and vote to be stored."""
         if self._driver is not None:
             self._driver.resume()
 
     def _on_synced(self) -> None:
+        """Continue after a sync of the log: plan the next batch of proposals, and carry out the core's outputs."""
         self._proposals.synced()
         self._drain()
 
     def _on_drained(self) -> None:
         """
-        Check the core's state after all its outputs were carried out. If full disks prevent commits, fail the
-        uncommitted proposals. When the server has first caught up with the leader, tell the observers once those
-        entries are applied.
+        Finish a drain: sync the entries that it has appended, and check the core's state.
+
+        If full disks prevent commits, fail the uncommitted proposals. When the commit index has caught up with the
+        leader's for the first time, tell the observers as soon as the entries up to it are applied.
         """
         self._durability.drained()
         if self.core.no_space:
@@ -399,11 +439,14 @@ class RaftRunner(ConsensusStatus):
             self._reads.when_applied(self.core.commit_index).addCallbacks(self._on_caught_up, lambda _: None)
 
     def _on_applied(self) -> None:
+        """Update the backlog after entries were applied, and release the reads that have waited for them."""
         if self._backlog.commits:
+            # The second argument is the term of the last applied entry.
             self._backlog.note_applied(self._applier.applied, self.applied_entry()[1], self._seconds())
         self._reads.applied()
 
     def _on_state_replaced(self) -> None:
+        """Update the backlog and tell the observers, after a snapshot has replaced the whole state."""
         self._backlog.note_applied(self._applier.applied, 0, self._seconds())
         self._observers.notify(lambda observer: observer.state_replaced())
 
@@ -414,15 +457,18 @@ class RaftRunner(ConsensusStatus):
         """Store the term and the vote. Return C{HOLD} if the core's later outputs must wait for the disk."""
         outcome = self._durability.persist_state(output)
         if outcome is HOLD and self.is_leader:
-            # A leader stores only a newer term. It must stop serving now, however long the disk takes.
+            # A leader stores a term only when it has seen a newer one, and so is deposed. The core's RoleChanged waits
+            # behind this write, but the server must stop serving now, however long the disk takes.
             self._on_role_changed(raft.RoleChanged(Role.FOLLOWER, output.term))
         return outcome
 
     def _on_persist(self, output: raft.Persist) -> None:
+        """Append the core's new entries to the log store, and record their number in the metrics."""
         self._measures.dispatched_logs.value = len(output.entries)
         self._durability.persist(output)
 
     def _on_commit(self, output: raft.Commit) -> None:
+        """Have the newly committed entries applied, and record the commit in the metrics."""
         self._measures.committed_logs.value = output.index - self._applier.committed
         self._measures.record_commit(output.index)
         self._applier.commit(output.index)
@@ -444,12 +490,14 @@ class RaftRunner(ConsensusStatus):
             self.log.info("lost leadership in term {term}", term=output.term)
             self._applier.give_up(self._applier.committed, self._leadership_lost_error)
             self._proposals.refuse(NoLeader)
+            # If a leadership transfer was running, this is its success.
             self._transfer.succeeded()
         else:
             self.log.info("leading in term {term}", term=output.term)
         self._observers.notify(lambda observer: observer.role_changed(output.role, output.term))
 
     def _leadership_lost_error(self) -> LeadershipLost:
+        """Return the error for a proposal that this server gives up. Its text names the obstacle, if there is one."""
         return LeadershipLost(f"{LeadershipLost.text}: {self.obstacle}" if self.obstacle else None)
 
     def _on_obstacle(self) -> None:
@@ -467,9 +515,11 @@ class RaftRunner(ConsensusStatus):
         )
         self._applier.give_up(self.applied_index, self._leadership_lost_error)
         if self.is_leader:
+            # The core still leads. With the obstacle, this call clears is_leader and starts the leadership transfer.
             self._on_role_changed(raft.RoleChanged(Role.LEADER, self.core.term))
 
     def _on_leader_changed(self, output: raft.LeaderChanged) -> None:
+        """Tell the observers who leads, unless they have already been told of this leader and address."""
         if (output.leader, output.address) != self._reported_leader:
             self._reported_leader = output.leader, output.address
             self._observers.notify(lambda observer: observer.leader_changed(output.leader, output.address))
@@ -485,9 +535,11 @@ class RaftRunner(ConsensusStatus):
             self._observers.notify(lambda observer: observer.configuration_changed())
 
     def _on_dropped(self, output: raft.Dropped) -> None:
+        """Fail the proposals whose entries the core has removed from the log: those after C{output.after}."""
         self._applier.give_up(output.after, DiskFull if self._durability.full else LeadershipLost)
 
     def _on_disk_stalled(self, output: raft.DiskStalled) -> None:
+        """Log that the core transfers the leadership because this server's disk is full or has stalled."""
         state = "is full" if self._durability.full else "has stalled"
         self.log.warn("the disk {state}, transferring leadership to {to}", state=state, to=output.to)
 

@@ -1,5 +1,8 @@
 """
-Blocking queries: wait until what was read has changed, or until the time is up.
+Blocking queries: long polls that wait until what was read has changed, or until the time is up.
+
+Each result has an I{index}, the position in the Raft log at which its data last changed. The client sends the index
+that it has seen as C{min_query_index}, and waits for a higher one.
 
 Source: Consul's page on blocking queries: 5 minutes by default, 10 at most, and up to a sixteenth of the wait more, so
 that clients that came together do not return together.
@@ -72,13 +75,28 @@ class Unfinished(NamedTuple):
 
 class BlockingQuery:
     """
-    One read that waits. C{done} fires with a L{ReadResponse}; cancelling it frees everything.
+    One read that waits for a change of its result.
 
-    After each change it reads again: a response whose index is greater than C{min_query_index} is returned; otherwise
-    it continues to wait. When the time is up, the server stops, the whole state was replaced, or the token's
-    permissions have changed, the current response is returned.
+    The query watches the I{watch keys} that name the data of its result, and reads again after each write to that data.
+    It responds if the result's index is above C{min_query_index}, and otherwise continues to wait. It responds with the
+    current result when the time is up, the server stops, a snapshot has replaced the whole state, or the token's
+    permissions have changed.
 
-    At a follower, each of these reads first waits for a read index. Without one, C{done} fires with L{Unfinished}.
+    A follower can serve a query that must not be stale. Before each read, it then waits until it has applied the
+    leader's current commit index, the I{read index}. If it cannot, it gives the query up, and the I{door}, the agent's
+    dispatcher, routes it to the leader.
+
+    @ivar done: fires with a L{ReadResponse}, or with L{Unfinished} if the query is given up. Cancelling it frees
+        everything.
+    @ivar _views: runs the read, or takes it from the cache. A result is a tuple that begins with index and value. A
+        long read runs in steps over several reactor turns, and returns a Deferred of that tuple.
+    @ivar _min_index: the index that a result must exceed to be new.
+    @ivar _absent: whether a read has found that the requested object does not exist.
+    @ivar _tables: the state's tables at the query's start. If the store has others, a snapshot has replaced the state.
+    @ivar _watch: the registered watch, which fires only once; None while there is none.
+    @ivar _reading: the Deferred of a long read that is running, or None.
+    @ivar _read_indexes: waits for the read index at a follower; None at the leader, and for a stale query.
+    @ivar _timer: the timeout; None once the query has ended.
     """
 
     __slots__ = (
@@ -131,13 +149,17 @@ class BlockingQuery:
         self._read_indexes = read_indexes
         self.done: Deferred[ReadResponse[object] | Unfinished] = Deferred(self._on_cancel)
         wait = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
+        # Thousands of queries may time out together, so their timeouts pass through the queue server.timeouts.
         self._timer: IDelayedCall | None = server.clock.callLater(
             wait, server.timeouts.run, None, BlockingQuery._on_expiry, self
         )
         server.blocking += 1
+        # A change of the token's permissions ends the wait as a timeout does. The server's own requests (ITSELF) have
+        # no token.
         if context is not ITSELF and method.checks_token:
             token_watches.watch(context.token, self._on_timeout)
         if read_indexes is not None:
+            # Give up if this follower's state is no longer kept current.
             read_indexes.watch(self._give_up)
         if isinstance(present, tuple):
             self._absent = method.absent is not None and method.absent(present[1])
@@ -148,19 +170,25 @@ class BlockingQuery:
 
     def _limit_wait(self, index: int) -> None:
         """
-        Shorten the wait if a snapshot was restored recently, and the request's index belongs to the state before that.
+        Shorten the wait if the client's index may stem from before a recent restore of a snapshot.
+
+        A restore can lower the index of a result. The client would then wait for an index that may not come for long,
+        although its data has changed.
 
         @param index: the index of the current result.
         """
         server, timer = self._server, self._timer
         if index < self._min_index and timer is not None and timer.active():
             now = server.clock.seconds()
+            # The index of a snapshot that has recently replaced the state, or 0. That snapshot has undone no write up
+            # to kept_index. So the wait is shortened only if the client's index lies between those two.
             restored = server.consensus.replaced_index(now - AFTER_RESTORE_SECONDS)
             rest = timer.getTime() - now
             if (seconds := limit_wait(rest, self._min_index, max(index, server.store.kept_index), restored)) < rest:
                 timer.reset(seconds)
 
     def _start_watch(self) -> None:
+        """Have L{_on_change} called after the next write to the data that the read depends on."""
         store = self._server.store
         self._watch = store.watches.wait(self._method.watch_keys(store, self._request), self._on_change)
 
@@ -178,6 +206,7 @@ class BlockingQuery:
         if self._reading is not None:
             return  # the running read may be outdated: it is repeated at its end
         if self._read_indexes is None and self._request.options.require_consistent:
+            # The result is None if the leadership is confirmed at once, and otherwise a Deferred.
             waiting = self._server.consensus.verify()
             if waiting is not None:
                 waiting.addCallbacks(lambda _: self._read(False), self._on_leadership_lost)
@@ -201,6 +230,7 @@ class BlockingQuery:
         if self._read_indexes is None or self._server.closing:
             self._read(force)
         elif (waiting := self._read_indexes.wait(self._request.options.require_consistent)) is None:
+            # This follower cannot get a read index.
             self._give_up(force)
         else:
             waiting.addCallback(self._on_read_index, force)
@@ -208,12 +238,18 @@ class BlockingQuery:
     def _on_read_index(self, is_current: bool, force: bool) -> None:
         """
         Continue after a follower's wait for the read index: read if it has caught up, or else leave the query to the
-        leader. After the restore of a snapshot, try again shortly instead.
+        leader.
+
+        If it has not caught up, and a snapshot has replaced its state, try again shortly instead. The leader still has
+        the old state until the restore of that snapshot is committed.
+
+        @param is_current: whether the follower has applied the log up to the read index.
+        @param force: respond even if the result is not new.
         """
         is_replaced = self._server.store.tables is not self._tables
         if is_current:
             self._read(force)
-        elif is_replaced and self._timer is not None:  # the leader has the old state until a restore is committed
+        elif is_replaced and self._timer is not None:
             if self._timer.active():
                 self._timer.cancel()
             self._timer = self._server.clock.callLater(RESTORE_SECONDS, self._on_timeout)
@@ -232,6 +268,7 @@ class BlockingQuery:
         is_over = force or not timer.active() or self._server.store.tables is not self._tables
         seconds = 0.0 if is_over else timer.getTime() - self._server.clock.seconds()
         rest = int(seconds / (1 + JITTER_SHARE) * SECOND)  # the leader adds its own jitter
+        # Without time left, the index is removed, which makes the request an ordinary read that does not wait.
         options = replace(options, max_query_time=rest) if rest > 0 else replace(options, min_query_index=0)
         self.done.callback(Unfinished(replace(self._request, options=options)))
         self._on_cancel(None)
@@ -245,7 +282,8 @@ class BlockingQuery:
         if self.done.called:
             return
         server = self._server
-        force = force or server.store.tables is not self._tables  # it had no watch while it waited to read
+        # A snapshot may have replaced the state while this query waited to read, and had no watch to notice it.
+        force = force or server.store.tables is not self._tables
         try:
             authorizer = server.authorize(self._context, self._method.checks_token)
             result = self._views.read(self._method, self._request, authorizer)
@@ -256,12 +294,17 @@ class BlockingQuery:
             else:
                 self._start_watch()
         except TokenUnresolved as error:
+            # The token is being looked up. Read again when it is known.
             error.known.addCallbacks(lambda _: self._read(force), self._fail)
-        except Exception as error:  # also a bug: the write that has woken this query must not get it
+        except Exception as error:  # even a bug's exception must not reach the write that has woken this query
             self._fail(error)
 
     def _await_read(self, reading: Deferred[ReadResult], force: bool) -> None:
-        """Wait for a read that runs in steps, and watch for changes meanwhile."""
+        """
+        Wait for a long read that runs in steps, and watch for changes meanwhile.
+
+        @param force: respond with its result even if that is not new.
+        """
         self._reading = reading
         if self._watch is None:
             self._start_watch()
@@ -278,7 +321,7 @@ class BlockingQuery:
             self._respond(result)
             return
         self._limit_wait(result[0])
-        if self._watch is None:  # it changed during the read
+        if self._watch is None:  # the watch has fired, so the data changed during the read
             self._read_when_current(False)
 
     def _is_new(self, result: ReadResult) -> bool:
@@ -289,6 +332,7 @@ class BlockingQuery:
         above that one.
         """
         index, value, _, _ = result
+        # A method may declare this function, which says whether a value means "not found".
         absent = self._method.absent
         if absent is not None and absent(value):
             if self._absent:
@@ -297,10 +341,12 @@ class BlockingQuery:
         return index > self._min_index or self._server.closing
 
     def _on_expiry(self) -> None:
-        if self._timer is not None:  # it may have ended while it waited for its turn
+        """End the wait because the time is up, unless the query has ended already."""
+        if self._timer is not None:  # the query may have ended while this call waited in the queue of timeouts
             self._on_timeout()
 
     def _on_timeout(self) -> None:
+        """Stop watching, and respond with the current result. A change of the token's permissions calls this too."""
         self._cancel_watch()
         self._finish()
 
@@ -323,7 +369,9 @@ class BlockingQuery:
             self.done.errback(reason)
 
     def _stop_waiting(self) -> None:
-        """Cancel the timeout, and stop counting this query as waiting."""
+        """
+        Cancel the timeout and the watches of the token and the read index, and stop counting this query as waiting.
+        """
         timer, self._timer = self._timer, None
         if timer is not None:
             self._server.blocking -= 1
@@ -349,9 +397,11 @@ class BlockingQuery:
 
 class AgentQuery(Generic[R]):
     """
-    A blocking query for the agent's own data. C{done} fires with the response; cancelling it frees everything.
+    A blocking query for the agent's own data, which is not in the replicated state.
 
-    The response is returned when it is new, when the time is up, or when the server stops.
+    @ivar done: fires with the response when it is new, when the time is up, or when the agent stops. Cancelling it
+        frees everything.
+    @ivar _stop: the function that cancels the watch.
     """
 
     def __init__(

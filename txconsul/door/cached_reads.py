@@ -1,10 +1,14 @@
 """
-Caches the results of reads in a server. A cached result is called a view, and is kept until a write changes the data
-that it was made from.
+Caches the results of reads in a server. A cached result is called a I{view}, and is kept until a write changes the data
+that it was made from. A read names that data by I{watch keys}, and a write that changes it I{touches} those keys.
 
-All clients and blocking queries with the same request share one value and its renderings, if their tokens may read all
-of it. A view is dropped in the turn of the write that changes it, before any blocking query is woken. So a view never
-returns a value that an uncached read would not return.
+All clients and blocking queries with the same request share one value and its encoded forms, if their tokens may read
+all of it. A view is dropped in the turn of the write that changes it, before any blocking query is woken. So a view
+never returns a value that an uncached read would not return.
+
+An I{authorizer} has the permissions of one ACL token. Its C{decision} is the token's rules: one object for all tokens
+with the same rules, or None if everything is allowed. Its C{default} says whether something is allowed that no rule
+matches, and C{reads_catalog} whether all nodes and services may be read.
 """
 
 from __future__ import annotations
@@ -56,6 +60,9 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
     So a cached read must use nothing of a token but these methods, C{default} and C{reads_catalog}.
 
     @ivar is_limited: whether something was denied.
+    @ivar token: the authorizer that is asked.
+    @ivar _names: the names that were allowed, by verb and type of resource, such as C{("read", "service")}.
+    @ivar _whole_types: the types of which the read has needed, and was allowed, every resource.
     """
 
     reads_all: bool = False
@@ -79,10 +86,15 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
         return True
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
+        """Record a permission that the token has. If it lacks it, let the token's authorizer raise its error."""
         if not self.may(verb, resource, name):
             self.token.require(verb, resource, name)
 
     def require_key_list(self, prefix: bytes) -> None:
+        """
+        Record the permission to list the keys under a prefix. If the token lacks it, its own authorizer raises an
+        error, but only if the agent's configuration demands that permission.
+        """
         if not self.may("list", "key", prefix):
             self.token.require_key_list(prefix)
 
@@ -105,12 +117,18 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
         return hidden
 
     def for_imported(self) -> Authorizer:
+        """
+        Raise C{TypeError}: permissions for services that are imported from another cluster cannot be recorded. Such a
+        read must be declared with C{of_peer}, so that L{Views.read} changes the authorizer beforehand.
+        """
         raise TypeError("a cached read of imported services is declared with of_peer")
 
     def needs(self) -> Needs:
         """
-        Return the permissions that the read has used, which another token needs to share its view. More than
-        L{_NAMES_MAX} names of one kind are replaced by their common prefix.
+        Return the permissions that the read has used, which another token needs to share its view.
+
+        Each is C{(verb, type of resource, names)}. The names are a tuple, or one string: a prefix that stands for all
+        names that begin with it. More than L{_NAMES_MAX} names are replaced by their common prefix.
         """
         if not (self._names or self._whole_types):
             return ()
@@ -124,7 +142,13 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
 
 
 def _grants(decision: PolicyAuthorizer, needs: Needs) -> bool:
-    """Return whether a token's rules grant all permissions in C{needs}, so that the token may use a shared view."""
+    """
+    Return whether a token's rules grant all permissions in C{needs}, so that the token may use a shared view.
+
+    @param needs: tuples C{(verb, type of resource, names)}. A string in place of the names is a prefix, and needs the
+        permission for every name that begins with it.
+    """
+    # The types of which the token may read every resource.
     readable = decision.readable_types
     for verb, resource, names in needs:
         if verb == "read" and resource in readable:
@@ -146,10 +170,19 @@ class Views:
     """
     The views of one store.
 
-    For each request, the tokens that may read the whole result share a view: one for those that may read the whole
-    catalog, whose rows need no checks, and one for the rest. Other tokens have one view for each set of permissions.
+    For each request, the tokens that may read the whole result use a I{shared} view. There is one for the tokens that
+    may read the whole catalog, whose rows need no checks, and one for the rest. Its C{needs} lists the permissions that
+    a token must have to use it. Tokens that may read only a part use a I{filtered} view, one for each set of rules.
+
+    A I{long read} is a generator, which runs in time slices over several reactor turns. Until it ends, its view has no
+    value, and C{view.waiters} holds the Deferreds of the requests that wait for it. Otherwise C{view.waiters} is None.
 
     @param slices: runs long reads.
+    @param budget: the memory limit that this cache shares with the agent's other caches.
+    @ivar _views: the cache, by a key of method, request and permissions.
+    @ivar _watches: a watch for each view, which drops it after a write to its data.
+    @ivar _generation: the object to which all views in the cache refer. Replacing it marks them all as outdated at
+        once.
     """
 
     def __init__(self, store: Store, slices: TimeSlicer, budget: Budget) -> None:
@@ -158,7 +191,8 @@ class Views:
         self._views: SizedCache[Hashable, View] = SizedCache("views", budget, on_evicted=self._mark_outdated)
         self._watches = Watches()
         self._generation = Generation()
-        self._count_growth = self._on_growth  # one object for all views
+        self._count_growth = self._on_growth  # bound once, so that the views share one method object
+        # The store calls invalidate after each write.
         store.caches.append(self)
 
     def __len__(self) -> int:
@@ -176,14 +210,18 @@ class Views:
             read.
         """
         store = self._store
+        # The request asks for services that are imported from another cluster (a peer), which have their own store.
         if method.of_peer and request.peer_name:
             store, authorizer = method.source(store, request), authorizer.for_imported()
+        # view_index returns the result's current index if it is to be cached, and otherwise 0. A negative index means
+        # that caching pays only for tokens whose rows need permission checks.
         if method.view_index is not None and (index := method.view_index(store, request)):
             if index > 0:
                 return self._read_shared(method, without_options(request), authorizer, index, run_steps)
             if not authorizer.reads_catalog:
                 return self._read_filtered(method, without_options(request), authorizer, run_steps)
         if not authorizer.reads_all:
+            # This copy notes whether rows are left out of this one response.
             authorizer = authorizer.for_response()
         outcome = method.function(store, request, authorizer)
         if type(outcome) is GeneratorType:
@@ -204,12 +242,14 @@ class Views:
 
         @param index: the current index of the result.
         """
-        if request.options.filter and not authorizer.reads_catalog:  # the filter's time would tell about hidden rows
+        # A filter expression must not run on rows that the token may not read: its duration would tell about them.
+        if request.options.filter and not authorizer.reads_catalog:
             return self._read_filtered(method, request, authorizer, run_steps)
         decision = authorizer.decision
         view_key = (method.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
         view = self._views.get(view_key)
         if view is None:
+            # If this token's rules already have a filtered view, use that instead of reading again.
             if decision is not None and self._views.get(_filtered_key(method, request, authorizer)):
                 return self._read_filtered(method, request, authorizer, run_steps)
             reader = authorizer
@@ -218,7 +258,8 @@ class Views:
                     default=authorizer.default, reads_catalog=authorizer.reads_catalog, token=authorizer
                 )
             view = self._create_view(view_key, method, request, reader, run_steps)
-            if view.waiters is None or view.key is not view_key:  # all of it is read with the token's permissions
+            # A read that is finished, or has become a filtered view, has used this token's permissions throughout.
+            if view.waiters is None or view.key is not view_key:
                 return _result_of(view, view.index, authorizer)
         else:
             self._views.hits += 1
@@ -231,9 +272,14 @@ class Views:
             """Use the finished view if this token may read all of it, and otherwise read with its own permissions."""
             if view is not None and (decision is None or _grants(decision, view.needs)):
                 return view.index, view.value, view, False
-            return self._read_filtered(method, request, authorizer, self._slices.queue)  # many may continue now
+            # Many waiting requests may get here in one turn, so their reads are queued instead of starting at once.
+            return self._read_filtered(method, request, authorizer, self._slices.queue)
 
         def on_failure(failure: Failure) -> None:
+            """
+            Ignore an error of the shared read that this token may not be allowed to see. C{on_read} then gets None, and
+            reads again. Bugs, and errors for a token that may see everything, are raised.
+            """
             if decision is None or not failure.check(TxconsulError):
                 failure.raiseException()
 
@@ -254,6 +300,7 @@ class Views:
             index = view.index
         else:
             self._views.hits += 1
+            # The result's current index. Its sign only says for which tokens the result is cached.
             index = abs(method.view_index(method.source(self._store, request), request))
         return _result_of(view, index, authorizer)
 
@@ -276,6 +323,7 @@ class Views:
         """
         keys = method.watch_keys(self._store, request)
         if method.order_keys is not None:
+            # These watch keys name what changes only the order of the rows.
             keys = (*keys, *method.order_keys(request))
         result = method.function(method.source(self._store, request), request, authorizer)
         if type(result) is GeneratorType:
@@ -283,12 +331,15 @@ class Views:
         if type(authorizer) is _RecordingAuthorizer:
             if authorizer.is_limited:
                 view_key = _filtered_key(method, request, authorizer.token)
-            else:  # other tokens may wait for the rest of a long read, so that must be complete
+            else:
+                # Other tokens may wait for a long read, so its remaining steps must leave nothing out. Each token is
+                # checked against the recorded permissions afterwards.
                 authorizer.token = ALLOW_ALL
         view = View((), self._count_growth, self._views.budget)
         view.key, view.size = view_key, VIEW_BYTES + 2 * len(request_bytes(request))
         if type(result) is not Deferred:
             self._finish_view(result, view, authorizer)
+        # A crowded cache takes few empty results, so that requests for invented names cannot fill it.
         is_wanted = type(result) is Deferred or view.value or self._views.takes_empty()
         if is_wanted and self._views.put(view_key, view, view.size):
             view.generation = self._generation
@@ -324,11 +375,13 @@ class Views:
                 waiter.errback(failure)
 
     def _on_growth(self, view: View, size: int) -> None:
+        """Add C{size} bytes to a view's size, and to the cache's if the view is still in it."""
         view.size += size
         if view.generation is self._generation:
             self._views.grow(view.key, size)
 
     def _drop(self, view_key: Hashable) -> None:
+        """Remove a view from the cache, if it is there, and mark it as outdated."""
         view = self._views.pop(view_key)
         if view is not None:
             self._mark_outdated(view)
@@ -348,6 +401,7 @@ class Views:
         @return: generators that free the dropped views later, in steps; see L{txconsul.state.store.DerivedCache}.
         """
         if touched is not None:
+            # Each woken watch drops its view. If the limited number of steps drops them all, the other views stay.
             rest = self._watches.wake_in_steps(touched)
             if rest is None or len([*islice(rest, _DROP_STEPS_MAX)]) < _DROP_STEPS_MAX:
                 return []
@@ -389,7 +443,9 @@ def _result_of(view: View, index: int, authorizer: Authorizer) -> ReadResult | D
     Return the read's result from a view that this token may use, or a Deferred of it if the view is still being read.
 
     @param index: the index to report if the view has its value already.
+    @return: C{(index, value, view, whether the response says that ACLs have left out rows)}.
     """
+    # The anonymous token is never told that rows were left out.
     reports = authorizer.reports_filtered
     if view.waiters is None:
         return index, view.value, view, view.filtered and reports

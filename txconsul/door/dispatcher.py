@@ -1,9 +1,15 @@
 """
-The single entry point: every request, from HTTP, DNS, RPC or the agent itself, is a call of the door.
+The I{door} is the agent's single dispatcher: every request, from HTTP, DNS, RPC or the agent itself, is a call of it. A
+request calls a I{method}, a named operation such as C{KVS.Apply}.
 
 The door decides where the request runs, checks its token, reads or writes, and adds the response's metadata.
 Consistency modes, blocking queries, retries while there is no leader, and the encoding of commands are in this package
 and nowhere else. A response that is available is returned directly; only a request that must wait gets a Deferred.
+
+A I{blocking query} is a long poll: a read that waits until the index of its result is above the request's
+C{min_query_index}. A read has one of three I{consistency modes}. A I{stale} read may use any server's state. A
+I{default} read needs the leader's state, and trusts the leader's I{lease}, the time in which no other server can be
+elected. For a I{consistent} read, a majority must first confirm the leader.
 """
 
 from __future__ import annotations
@@ -61,13 +67,26 @@ class Door:
     """
     Runs or forwards all calls of methods in one agent, server or client.
 
+    A method is declared as a L{Read} of the replicated state, a L{Write} to it, or a L{ServerMethod}, which is any
+    other function. Its C{rule} says where it may run. Most functions here pass on the same four arguments: the
+    C{method}'s declaration, the C{request}, the caller's C{context} with its token, and C{retry}, the deadline and
+    pauses of a request that is being retried (None at first). The context is a L{FromAgent} if another agent has sent
+    the request, and a L{Relayed} if it also has the received bytes, which can be forwarded unchanged.
+
     @param methods: every method by its name.
+    @ivar context: the agent's clock, settings and role. It is not the C{context} of a call.
     @ivar counts: the metrics of the door.
-    @ivar views: in a server, the cached values of reads.
+    @ivar views: in a server, runs reads and caches their results. A result is C{(index, value, view, hidden)}: the view
+        is the cache entry or None, and C{hidden} says whether ACLs have left out rows.
     @ivar token_watches: calls back when the permissions of a token change.
     @ivar asked: the number of calls of each method.
     @ivar on_long_pause: called when a failed request begins to wait more than L{LONG_PAUSE_SECONDS} for its retry.
         L{leader_changed} ends that wait.
+    @ivar _server: the same object as C{context}, with the state and Raft. Only a server has this attribute.
+    @ivar _waiting: a Deferred for each request that is I{held}: it waits for a leader, or for its next attempt.
+    @ivar _watches: the callbacks that wait for changes of the state. A I{watch key} names the data that one waits for.
+    @ivar _follower_reads: lets a follower serve reads that must not be stale, once it has applied the leader's current
+        commit index (the I{read index}). It is None if such reads are forwarded to the leader.
     """
 
     def __init__(self, context: DoorContext, methods: dict[str, AnyMethod]) -> None:
@@ -96,11 +115,13 @@ class Door:
             self._server = server
             self._watches = server.store.watches
             self.views = Views(server.store, server.slices, server.budget)
+            # Methods and the leader's background work call back into the door through these two attributes.
             server.read_state, server.call_in_term = self._read_state, self.call
             self._writes = Writes(server, self._timers, self._forwarded_slices, self._route, self._hold)
             if (indexes := server.read_indexes) is not None:
                 self._follower_reads = FollowerReads(server, indexes, self._evaluate, self._route, self._forwarding)
         self.token_watches = TokenWatches(context, self._watches)
+        # Wrap each read that has a timer metric, so that its duration is recorded.
         for name, timer in self._timers.items():
             method = methods[name]
             if isinstance(method, Read):
@@ -108,16 +129,17 @@ class Door:
 
     def call(self, method: str, request: object, context: Context, term: Term | None = None) -> Any:
         """
-        Run a method by its name, here or on the server that must run it; see L{ICaller}.
+        Run a method by its name, here or on the server that must run it.
 
-        @param term: set only if a background duty of the leader writes. The write then fails if that leadership has
-            ended.
+        @param term: set only for a write of the leader's background work. It stands for the period of leadership in
+            which that work began, and the write fails if the period has ended.
         @return: a L{ReadResponse} for a read, and the method's value for other calls; or a Deferred of either.
         """
         declared = self._methods.get(method)
         if declared is None:
             raise UnknownMethod(method)
         self.asked[method] += 1
+        # The term travels in a Retry whose deadline has passed, so such a write never waits for a new leader.
         return self._route(declared, request, context, None if term is None else Retry(0.0, 0.0, term=term))
 
     def watch(
@@ -144,6 +166,7 @@ class Door:
             if call_keys is None:
                 return None
             keys.extend(call_keys)
+        # With ACLs enabled, a change of permissions can change a response too.
         if self.context.token_resolver is not None:
             keys.extend(ACL_KEYS)
         watches = self._watches
@@ -152,17 +175,19 @@ class Door:
 
     def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:
         """
-        Call back after each change of a token's permissions; see L{txconsul.door.token_watches.TokenWatches.watch}.
+        Call C{callback} after each change of a token's permissions.
 
-        @return: call this to cancel.
+        @return: a function that cancels the watch.
         """
         self.token_watches.watch(token, callback)
         return partial(self.token_watches.unwatch, token, callback)
 
     def leader_changed(self) -> None:
         """
-        Retry the requests that wait for a leader. Call this also when the server has caught up, after the
-        server's C{status} has changed.
+        Route all held requests again, because there may be a leader for them now.
+
+        Call this also when a restarted server has caught up with the leader's log. Update C{context.status} first,
+        since routing reads it.
         """
         waiting, self._waiting = self._waiting, []
         for waiter in waiting:
@@ -172,7 +197,9 @@ class Door:
     def close(self) -> None:
         """Prepare for the agent's shutdown: make all blocking queries return at once, and let no new request wait."""
         self.context.closing = True
+        # Stop measuring how busy the agent is.
         self.context.load.stop()
+        # Wake the held requests. Now that closing is set, they fail instead of waiting again.
         self.leader_changed()
         self._watches.wake_all()
         self.token_watches.close()
@@ -186,30 +213,35 @@ class Door:
         """
         Run a request here, or forward it to the server that must run it.
 
-        First the method may redirect the request, and a request that belongs to the primary datacenter is addressed to
-        it. Then L{place} decides. A follower may serve a read for the leader itself, through C{FollowerReads}.
+        First the request's datacenter is settled. On a server, the method's C{redirect} hook may choose it. A method
+        with the rule C{PRIMARY} changes what all datacenters share, so its request is addressed to the primary
+        datacenter. Then L{place} decides where the request runs.
 
-        @param retry: the deadline and state of earlier attempts; None for the first attempt.
+        @return: the response, or a Deferred of it.
         """
+        # A write of the leader's background work fails here if that leadership has ended.
         if retry is not None and retry.term is not None:
             retry.term.check()
         if method.redirect is not None and self.context.status.is_server:
             redirected = method.redirect(request, self._server)
-            if redirected is not request:  # it must not be forwarded as it came
+            if redirected is not request:  # the received bytes no longer match, and must not be forwarded
                 request, context = redirected, not_relayed(context, context.token)
         rule = method.rule
         stale = rule is _READ and request.options.allow_stale
+        # The client limits the age of a stale result. The first agent checks that, and asks the leader if needed.
         if stale and request.options.max_stale_duration and type(context) is not Relayed:
             return read_with_max_stale(self._route, self.context.clock, method, request, context, retry)
+        # Some methods need the primary for only some requests. Their rule_of hook returns the rule for this one.
         if rule is _PRIMARY and method.rule_of is not None and self.context.status.is_server:
             rule = method.rule_of(request, self._server)
-        # A redirect must see the datacenter that a client agent's request names.
+        # If the method has a redirect hook, a client agent leaves the datacenter as it is, for the server's hook.
         if rule is _PRIMARY and (method.redirect is None or self.context.status.is_server):
             if self.context.status.is_server:
+                # This raises while the servers disagree on which datacenter is the primary.
                 self._server.check_shared_write()
             primary = self.context.primary
             if primary and request.datacenter != primary and type(context) is Relayed:
-                context = not_relayed(context, context.token)  # its body names this datacenter
+                context = not_relayed(context, context.token)  # the received bytes name the old datacenter
             request = replace(request, datacenter=primary)
         where = place(rule, request.datacenter, stale, self.context.status)
         if where is _HERE:
@@ -218,6 +250,8 @@ class Door:
                     return self._read(method, request, context, retry)
                 if isinstance(method, Write):
                     return self._writes.write(method, request, context, retry)
+                # What remains is a ServerMethod. It may need a state as fresh as a read does, or a valid lease. Without
+                # the lease it runs as a default read, which first verifies the leadership.
                 if rule is _READ:
                     return self._read(method, request, context, retry)
                 if method.needs_lease and not self._server.consensus.has_lease():
@@ -233,9 +267,10 @@ class Door:
         self, failure: Failure, method: AnyMethod, request: Record, context: Context, retry: Retry | None
     ) -> object:
         """
-        Route a request again when its token is resolved, or the state has caught up.
+        Route a request again later, because something that it needs is not there yet. If its token is still being
+        looked up, wait for that lookup. If this server's state is behind, hold the request.
 
-        @param failure: one of L{_NOT_YET}.
+        @param failure: has one of the errors in L{_NOT_YET}. A L{TokenUnresolved} has the lookup's Deferred, C{known}.
         """
         if isinstance(failure.value, TokenUnresolved):
             return failure.value.known.addCallback(lambda _: self._route(method, request, context, retry))
@@ -259,10 +294,12 @@ class Door:
             retry = Retry(now + server.hold_timeout, server.hold_timeout)
         if server.closing:
             raise NoLeader()
+        # A server cannot serve soon if it is unable to apply the log, is a read replica, or still loads its state.
         obstacle = self._obstacle()
         if isinstance(context, FromAgent) and (obstacle or server.status.is_replica or self._is_starting()):
             raise self._no_leader_error()  # another server may be able to respond
         if now >= retry.until:
+            # Report the last attempt's error, unless it is a bare NoLeader and the obstacle explains more.
             if failure is not None and not (obstacle and failure.check(NoLeader)):
                 failure.raiseException()
             raise self._no_leader_error()
@@ -270,6 +307,7 @@ class Door:
         self._waiting.append(wakeup)
         pause = retry.until - now
         if failure is None:
+            # The deadline cancels the Deferred too. on_cancel tells that from a client's cancellation by the timer.
             timer = clock.callLater(pause, wakeup.cancel)
         else:
             pause = min(pause, retry.pause(server.rng))
@@ -278,6 +316,7 @@ class Door:
                 self.on_long_pause()
 
         def on_wake(_: object) -> object:
+            """Stop the timer, and route the held request again."""
             if timer.active():
                 timer.cancel()
             return self._route(method, request, context, retry)
@@ -308,10 +347,12 @@ class Door:
         return "" if server is None else server.consensus.obstacle
 
     def _no_leader_error(self) -> NoLeader:
+        """Return a L{NoLeader} error. If this server is unable to lead or apply the log, the text says why."""
         obstacle = self._obstacle()
         return NoLeader(f"{NoLeader.text}: {obstacle}" if obstacle else None)
 
     def _end_retry_pause(self, wakeup: Deferred[None]) -> None:
+        """Wake a held request for its next attempt, because its pause is over."""
         self._waiting.remove(wakeup)
         wakeup.callback(None)
 
@@ -324,12 +365,13 @@ class Door:
         For a consistent read, and for a default read when the state may not be the newest, the server first verifies
         with a majority that it still leads. If it does not, the request is held and routed again.
         """
-        if not self.context.status.caught_up:  # only this server can handle it, but not yet
+        if not self.context.status.caught_up:  # since its start, this server's state has not been current yet
             raise NotCaughtUp()
         options = request.options
         consensus = self._server.consensus
         if options.require_consistent or not (options.allow_stale or consensus.has_newest_state()):
             started = self._seconds()
+            # The result is None if the leadership is confirmed at once, and otherwise a Deferred.
             waiting = consensus.verify()
             if waiting is None:
                 self.counts.consistent_reads.add((self._seconds() - started) * 1000)
@@ -352,7 +394,7 @@ class Door:
     def _on_verify_failed(
         self, failure: Failure, method: AnyMethod, request: Record, context: Context, retry: Retry | None
     ) -> object:
-        """Leadership could not be verified: hold the read, since another server may be the leader."""
+        """Hold a read for another attempt if this server has turned out not to lead. Other errors pass through."""
         failure.trap(NoLeader)
         return self._hold(method, request, context, retry, failure)
 
@@ -363,18 +405,23 @@ class Door:
         Authorize and run a read, and return its response or a Deferred of it.
 
         If the result's index is not above the request's C{min_query_index}, the request becomes a blocking query and
-        waits for a change. A long read runs in time slices; an overloaded server may refuse it with L{RetryElsewhere}.
+        waits for a change. A long read runs in time slices, between which the reactor does other work. An overloaded
+        server may refuse such a read with L{RetryElsewhere}.
 
-        @param indexes: set if a follower serves a read that must not be stale. It waits for the leader's read index.
+        @param indexes: set if a follower serves a read that must not be stale. A blocking query uses it to wait for the
+            leader's read index each time before it reads again.
         """
         server = self._server
         authorizer = server.authorize(context, method.checks_token)
         if not isinstance(method, Read):
+            # A ServerMethod can block only if it declares watch keys (waits_for). It is then wrapped as a Read.
             if method.waits_for is None or not request.options.min_query_index:
                 return self._run_timed(method, request, authorizer)
             method = method.as_read(server)
+        # Long reads of other agents have their own time slices, so that they do not wait behind local clients.
         work = self._forwarded_slices.result if type(context) is Relayed else None
         outcome: Any = self.views.read(method, request, authorizer, work)
+        # A Deferred means a long read that is still running.
         if type(outcome) is Deferred:
             outcome.addCallback(self._count_query, method, request)
             if request.options.min_query_index > 0 and not server.closing:
@@ -385,6 +432,7 @@ class Door:
                 raise RetryElsewhere()
             return outcome.addCallback(lambda result: server.read_response(*result))
         index, value, view, hidden = outcome
+        # Reads of the catalog and of health are also counted in the metrics by their service.
         if method.counted_as:
             self._queries[method.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
@@ -404,6 +452,7 @@ class Door:
         server loses its leadership meanwhile.
 
         @param present: the current result of the read, or a Deferred of it.
+        @param indexes: set if a follower serves the query, and must wait for the leader's read index before each read.
         """
         query = BlockingQuery(self._server, self.views, self.token_watches, method, request, context, present, indexes)
         if indexes is None and request.options.require_consistent:
@@ -411,14 +460,19 @@ class Door:
         return query.done
 
     def _route_unfinished(self, response: object, method: AnyMethod, context: Context) -> object:
+        """Pass on a blocking query's response. If this server had to give the query up, route the rest of it again."""
         return self._route(method, response.request, context, None) if type(response) is Unfinished else response
 
     def _read_state(self, method: str, request: Any, authorizer: Authorizer) -> ReadResult | Deferred[ReadResult]:
+        """
+        Run a read of this server's state by its method's name, without routing or blocking, and return the result.
+        """
         declared = self._methods[method]
         assert isinstance(declared, Read)
         return self.views.read(declared, request, authorizer)
 
     def _count_query(self, result: ReadResult, method: Read, request: Any) -> ReadResult:
+        """Count a finished read in the metrics by service, if its method asks for that, and return C{result}."""
         if method.counted_as:
             self._queries[method.counted_as].count(request, result[1])
         return result
@@ -435,6 +489,7 @@ class Door:
         return self._record_duration(response, timer, started)
 
     def _record_duration(self, result: T, timer: Sample, started: float) -> T:
+        """Add the milliseconds since C{started} to a timer metric, and return C{result} unchanged."""
         timer.add((self._seconds() - started) * 1000)
         return result
 

@@ -19,7 +19,8 @@ def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -
 
     The result is C{NOWHERE} if the request needs the leader and no leader is known.
 
-    @param rule: where the request's method may run: on any agent, on any server, or, for other rules, on the leader.
+    @param rule: where the request's method may run. C{AGENT} means on the agent that is called, and C{SERVER} on any
+        server. All other rules mean the leader, except that C{READ} also allows a follower if C{allow_stale} is set.
     @param datacenter: the datacenter that the request names; empty for the local one.
     @param allow_stale: whether the client accepts a stale result, so that a follower that has caught up may serve a
         read.

@@ -1,4 +1,9 @@
-"""The door's part for writes on the leader: authorize, propose to Raft, and make the reply."""
+"""
+Runs writes on the leader: authorizes a request, proposes its command to Raft, and makes the reply.
+
+This is a part of the I{door}, the dispatcher through which every request calls its I{method}, such as C{KVS.Apply}. The
+method returns a I{command}: the write as it will stand in the Raft log.
+"""
 
 from __future__ import annotations
 
@@ -56,8 +61,10 @@ class Writes:
         """
         Resolve the caller's token, let the method prepare its command, and propose the command to Raft.
 
-        A method with much work is a generator, which runs in time slices.
+        A method with much work is a generator, which runs in time slices over several reactor turns.
 
+        @param context: the caller's token, and where the request comes from.
+        @param retry: the deadline and state of earlier attempts; None for the first attempt.
         @return: the write's reply, or a Deferred of it.
         """
         server = self.server
@@ -66,7 +73,8 @@ class Writes:
         prepared = method.function(server.store, request, authorizer, server.leader)
         write = _Write(self, method, request, context, retry, authorizer, started)
         if type(prepared) is GeneratorType:
-            prepared = self.slicer_for(context).result(prepared, final_pause=False)  # the last step authorizes it
+            # The last step checks the permissions, so the command must be proposed in the same turn, without a pause.
+            prepared = self.slicer_for(context).result(prepared, final_pause=False)
             if type(prepared) is Deferred:
                 return prepared.addCallback(write.commit)
         return write.commit(prepared)
@@ -81,13 +89,20 @@ class Writes:
 
 class _Write(msgspec.Struct, eq=False):
     """
-    One attempt to commit a write. Consensus reports the command's outcome by calling L{callback} or L{errback}, as for
-    any L{Waiter<txconsul.scheduling.core_driver.Waiter>}.
+    One attempt to commit a write. Raft reports the command's outcome by calling L{callback} or L{errback}. A method's
+    declaration may have I{hooks}, optional functions that are called at fixed points of the write.
 
-    The door adds no callbacks to the caller's Deferred. So even if the caller cancels it, a proposed command stays
-    pending, and the method's C{after} hook is called.
+    No callbacks are added to the caller's Deferred. So even if the caller cancels it, a proposed command stays pending,
+    and the method's C{after} hook is called.
 
-    @ivar done: the caller's Deferred, until it has fired.
+    @ivar retry: the state of earlier attempts, or None. For a write of the leader's background work, C{retry.term}
+        stands for the period of leadership outside which the write must fail.
+    @ivar started: when the attempt began, for the method's timer metric.
+    @ivar size: the bytes that the write adds to C{writes.pending_bytes} while it is proposed and not applied.
+    @ivar command: the proposed command.
+    @ivar pending: the write's entry in the leader's index of pending writes, or None. Permission checks of later writes
+        consult that index, since this write may give a row to another owner.
+    @ivar done: the caller's Deferred; None once it has fired or was cancelled.
     @ivar rest: a Deferred of the reply, if more work is needed after the command was applied or refused.
     """
 
@@ -118,12 +133,15 @@ class _Write(msgspec.Struct, eq=False):
             return prepared.value
         server, method = self.writes.server, self.method
         if self.retry is not None and self.retry.term is not None:
-            self.retry.term.check()  # the preparation may have taken several turns
-        # A follower that runs Consul would crash. JSON's decoder has checked other requests.
+            self.retry.term.check()  # the leadership may have ended during a long preparation
+        # A number or time that is out of range would crash a follower that runs Consul. Requests that do not come from
+        # another agent were checked when their JSON was decoded.
         if isinstance(self.context, FromAgent):
             check_integers_and_times(prepared)
         data = encode_command(method.command, prepared)
         self.size = len(data) + bounds.WRITE_OVERHEAD_BYTES
+        # Above the limit, check_write may refuse the write. One whose first commands are committed (has_begun) is
+        # exempt, so that it does not stop halfway.
         if (excess := self.writes.pending_bytes - bounds.WRITE_BYTES_MAX) > 0 and not (
             self.retry and self.retry.has_begun
         ):
@@ -131,6 +149,7 @@ class _Write(msgspec.Struct, eq=False):
         if method.before is not None and (commands := method.before(server.store, prepared)):
             return self._propose_first(commands)
         self.writes.pending_bytes += self.size
+        # RECORDED has the commands that can change a row's owner. That matters only while ACLs are enabled.
         if type(prepared) in RECORDED and server.token_resolver is not None:
             self.pending = server.leader.pending.add(server.store, prepared)
         self.command = prepared
@@ -142,7 +161,7 @@ class _Write(msgspec.Struct, eq=False):
     def callback(self, result: object) -> None:
         """
         Finish a write whose command was applied: stop counting it as pending, record its duration, and reply with
-        C{result}. If the method has a C{follow_up} hook, the reply waits for it.
+        C{result}. If the method's C{follow_up} hook commits further commands, the reply waits for them.
         """
         writes, method = self.writes, self.method
         writes.pending_bytes -= self.size
@@ -181,21 +200,26 @@ class _Write(msgspec.Struct, eq=False):
         self.writes.pending_bytes -= self.size
         if self.pending is not None:
             self.writes.server.leader.pending.remove(self.pending)
+        # The followers' disks are full. The caller gets an error, but the command may still be committed later, and the
+        # method's undecided hook is told so.
         if self.method.undecided is not None and isinstance(error, NoSpaceAtOthers):
             self.method.undecided(self.command, self.writes.server.leader)
         if self.done is not None:
             self._reply_after(fail(error))
 
     def _reply_after(self, rest: Deferred[object]) -> None:
+        """Reply with the outcome of C{rest} when it fires. A failure first passes through L{_on_failure}."""
         self.rest = rest
         rest.addErrback(self._on_failure).addBoth(self._reply)
 
     def _reply(self, outcome: object) -> None:
+        """Fire the caller's Deferred with a result or a C{Failure}, unless it has fired or was cancelled."""
         done, self.done = self.done, None
         if done is not None:
             done.callback(outcome)
 
     def _cancel(self, _: Deferred[object]) -> None:
+        """Forget the caller, who has cancelled, and cancel the work on the reply. The command stays proposed."""
         self.done = None
         if self.rest is not None:
             self.rest.cancel()
@@ -222,14 +246,15 @@ class _Write(msgspec.Struct, eq=False):
         on pending writes does not refuse it halfway.
         """
         term = None if self.retry is None else self.retry.term
+        # How long the request may wait for a leader. A write of the leader's background work never waits.
         seconds = self.writes.server.hold_timeout if term is None else 0.0
         retry = Retry(self.writes.seconds() + seconds, seconds, has_begun=True, term=term)
         return self.writes.route(self.method, self.request, self.context, retry)
 
     def _on_failure(self, failure: Failure) -> object:
         """
-        Handle a failed proposal. Without a leader, hold the request for another attempt. If the command was refused,
-        put the method's own words for a refusal before the error's text.
+        Handle a failed proposal. Without a leader, keep the request waiting for another attempt. If the state has
+        refused the command, prefix the error's text with the method's C{refusal}, such as "raft apply failed".
         """
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
             return self.writes.hold(self.method, self.request, self.context, self.retry, failure)

@@ -1,8 +1,11 @@
 """
 The Twisted protocols by which the members of a gossip pool communicate: UDP packets and, for whole states, streams. A
-stream is a TCP connection for one request, and at most one response.
+stream is a TCP connection for one request, and at most one response. In a I{push/pull}, two members exchange their
+whole state, the list of all members, over a stream.
 
-The "node" here is the pool's pure core, which decides what to send. These protocols only carry its messages.
+The "node" here is the pool's core, an object without I/O that decides what to send. These protocols only carry its
+messages. A function that returns C{Steps} is a generator for long work: at each C{yield}, the reactor may do other
+work.
 """
 
 from __future__ import annotations
@@ -80,14 +83,21 @@ class GossipProtocol(DatagramProtocol):
     """
     Sends and receives the gossip of one pool. It handles packets itself, and each stream with a L{GossipStream}.
 
-    @ivar wrapping: adds and removes the pool's label and encryption.
-    @ivar log: for lines that other hosts cause.
-    @ivar streams: the open streams.
-    @ivar counts: counters for the metrics. L{GossipPool<txconsul.gossip.pool.GossipPool>} describes them, and
-        C{state_bytes} too.
+    @ivar wrapping: adds and removes the encryption, and the label that marks the messages of this pool.
+    @ivar log: for lines that other hosts cause. It limits their number.
+    @ivar streams: the open streams, as an ordered set.
+    @ivar turns: delays this node's further joins while the response to one is being read.
+    @ivar counts: counters of bytes and connections, for the metrics.
+    @ivar state_bytes: the size of the last push/pull that was sent (C{local}) and received (C{remote}).
     @ivar refused_by: the most recent addresses at which this node's streams have failed because of a gossip key or TLS.
-    @ivar queues: the transport of packets if they travel over connections; None for UDP.
+    @ivar queues: the transport of packets if they travel over connections, where they may wait in queues; None for UDP.
     @ivar by_name: the transport of packets and streams if it finds members by their names; otherwise None.
+    @ivar _pool: owns the node. C{_pool.do(f)} calls C{f(node, now)}, and sends what the node then wants to send.
+    @ivar _running: the Deferreds of the streams' unfinished encoding and decoding.
+    @ivar _push_pulls: when each outgoing push/pull began, by the number of its request.
+    @ivar _sending_since: when the first packet of this reactor turn was sent, or None.
+    @ivar _pings: the Deferreds of the pings of L{ping} and L{locate}, by the number of their request. These numbers are
+        negative, unlike those of the node's requests.
     """
 
     noisy = False
@@ -128,7 +138,7 @@ class GossipProtocol(DatagramProtocol):
         self._push_pulls: dict[int, float] = {}
         self._sending_since: float | None = None
         self.refused_by: dict[Address, None] = {}
-        #: Their numbers are negative, unlike those of the node's requests.
+
         self._pings: dict[int, Deferred[tuple[str, StreamMessage | None]]] = {}
         self._ping_number = 0
 
@@ -139,6 +149,7 @@ class GossipProtocol(DatagramProtocol):
 
         @return: a Deferred of the port's number.
         """
+        # In an endpoint description, the colons of an IPv6 address must be escaped.
         quoted = host.replace(":", r"\:")
         for tries_left in reversed(range(_PORT_TRIES if requested_port == 0 else 1)):
             streams = yield self._network.listen(f"tcp:{requested_port}:interface={quoted}", StreamFactory(self))
@@ -151,6 +162,7 @@ class GossipProtocol(DatagramProtocol):
                     raise
                 continue
             self._listening = [streams, packets]
+            # Each is the transport itself if it provides that interface, and otherwise None.
             self.queues = IQueuedDatagramTransport(self.transport, None)
             self.by_name = IMemberTransport(self.transport, None)
             break
@@ -174,7 +186,7 @@ class GossipProtocol(DatagramProtocol):
                 yield stopping
 
     def allows(self, addr: bytes) -> bool:
-        """Whether a member may be at an address."""
+        """Return whether a packed IP address lies in a network that members may use. Without a list, all do."""
         return not self._allowed or any(ip_address(addr) in network for network in self._allowed)
 
     # ---- packets ----
@@ -198,6 +210,7 @@ class GossipProtocol(DatagramProtocol):
                 error=printable(error),
             )
             return
+        # A packet can hold several messages. The damaged parts are logged, and the intact ones are still used.
         for damage in opened.damage:
             self.log.warn(
                 host,
@@ -207,13 +220,15 @@ class GossipProtocol(DatagramProtocol):
                 damage=printable(damage),
             )
         sender, now = (addr_of(host), port), self.clock.seconds()
+        # The seconds that packets from and to this sender have waited in the queues of their connection.
         queued = 0.0 if self.queues is None else self.queues.queueing_delay((host, port))
         for message in opened.messages:
-            # An address that may not have a member may not announce one either.
+            # Alive announces a member. It is accepted only from the networks in which members are allowed.
             if isinstance(message, Alive) and not self.allows(sender[0]):
                 _log.debug("An alive message from {host} is ignored: the address is not allowed", host=host)
                 continue
             node.receive(message, sender, now, queued)
+        # The node's replies are sent at the end of this reactor turn.
         self._pool.schedule_drain()
 
     def send(self, packet: swim.SendPacket) -> None:
@@ -255,6 +270,7 @@ class GossipProtocol(DatagramProtocol):
             work.addBoth(self._on_work_done, work)
 
     def _on_work_done(self, result: Failure | None, work: Deferred[None]) -> None:
+        """Forget a stream's finished encoding or decoding, and log its failure unless it was cancelled."""
         self._running.discard(work)
         if result is not None and not result.check(CancelledError):
             self.log.failure("a gossip stream failed", result)
@@ -309,6 +325,7 @@ class GossipProtocol(DatagramProtocol):
         """
 
         def read(result: tuple[str, StreamMessage | None]) -> Address | None:
+            """Return the address in the ping's acknowledgement, or else the pinged one; None without a reply."""
             return (unpack_address(ack.payload) or address) if isinstance(ack := result[1], Ack) else None
 
         return self._send_ping(Ping(node=name), address, name, seconds).addCallback(read)
@@ -317,7 +334,8 @@ class GossipProtocol(DatagramProtocol):
         self, ping: Ping, address: Address, name: str, seconds: float
     ) -> Deferred[tuple[str, StreamMessage | None]]:
         """
-        Send a ping over a stream. It gets a negative number, which tells its response from those for the node.
+        Send a ping over a stream. Its request gets a negative number, so that the response is not passed to the node,
+        whose own requests have numbers from 0 up.
 
         @return: a Deferred of C{(error text, response)}.
         """
@@ -335,7 +353,7 @@ class GossipProtocol(DatagramProtocol):
             self._pool.do(lambda node, now: node.answered(request.number, response, now))
 
     def failed(self, request: swim.StreamRequest, reason: str) -> None:
-        """Tell the node that one of its requests has failed."""
+        """Finish a stream request that has failed, and tell the node if the request was the node's."""
         self._end_request(request, reason)
         if request.number >= 0:
             self._pool.do(lambda node, now: node.failed(request.number, reason, now))
@@ -345,6 +363,7 @@ class GossipProtocol(DatagramProtocol):
         Record the outcome of a stream request: update C{refused_by}, fire the Deferred of a ping, and measure the
         duration of a push/pull (an exchange of whole states).
         """
+        # refused_by is an ordered set. An address that fails again moves to its end, and the oldest one is dropped.
         self.refused_by.pop(request.to, None)
         if is_key_error(error) or is_tls_error(error):
             self.refused_by[request.to] = None
@@ -358,7 +377,12 @@ class GossipProtocol(DatagramProtocol):
 
 
 class GossipStream(TimeoutMixin, Protocol):
-    """One connection that carries one request, and at most one response."""
+    """
+    One connection that carries one request, and at most one response.
+
+    @ivar _received: the bytes received so far. C{_bytes} counts both the received and the sent ones.
+    @ivar _deadline: when the stream times out, not counting the extra time for long messages.
+    """
 
     transport: IStreamTransport
 
@@ -373,6 +397,7 @@ class GossipStream(TimeoutMixin, Protocol):
         self._received = self._bytes = 0
         #: A long message has arrived completely, and is being decoded.
         self._is_reading = False
+        # TimeoutMixin schedules its timeout with this.
         self.callLater = owner.clock.callLater  # type: ignore[assignment, method-assign]
         self._deadline = owner.clock.seconds() + seconds
         self.setTimeout(seconds)
@@ -388,7 +413,7 @@ class GossipStream(TimeoutMixin, Protocol):
         """
         Decode received bytes in steps. Return the message if it is complete now, and otherwise None.
 
-        @raise BadGossip: see L{StreamReader.feed}.
+        @raise BadGossip: the bytes are not a valid message for this pool.
         """
         self._received += len(data)
         self._allow_time_for(data)
@@ -402,7 +427,7 @@ class GossipStream(TimeoutMixin, Protocol):
         return message
 
     def write(self, message: StreamMessage) -> Steps[None]:
-        """Send a message."""
+        """Encode a message in steps, and send it."""
         data = yield from self._owner.encode(message)
         self._allow_time_for(data)
         self.transport.write(data)
@@ -412,6 +437,7 @@ class GossipStream(TimeoutMixin, Protocol):
         Extend the stream's time limit for the bytes transferred, since a large pool's state takes long on a slow link.
         """
         self._bytes += len(data)
+        # SLOWEST_RATE is the bytes per second of the slowest supported link. timeOut is None once the timeout is off.
         if self._bytes > SLOWEST_RATE and self.timeOut is not None:
             extra = min(self._bytes / SLOWEST_RATE, EXTRA_SECONDS_MAX)
             self.setTimeout(max(0.0, self._deadline + extra - self._owner.clock.seconds()))
@@ -426,11 +452,16 @@ class GossipStream(TimeoutMixin, Protocol):
 
 
 class IncomingStream(GossipStream):
-    """A stream that another member opened."""
+    """
+    A stream that another member opened.
+
+    @ivar _is_served: whether its one request has been handled.
+    """
 
     _is_served = False
 
     def dataReceived(self, data: bytes) -> None:
+        """Decode the bytes of the request. Ignore bytes that follow it, also while it is still being decoded."""
         if not self._is_served and not self._is_reading:
             self._owner.run(self._serve(data))
 
@@ -479,7 +510,11 @@ class StreamFactory(Factory):
 
 
 class OutgoingStream(GossipStream):
-    """A stream that this node opened."""
+    """
+    A stream that this node opened to send one request.
+
+    @ivar _ended: whether the request's outcome, a response or a failure, has been reported.
+    """
 
     def __init__(self, owner: GossipProtocol, request: swim.StreamRequest, seconds: float) -> None:
         super().__init__(owner, seconds)
@@ -496,11 +531,13 @@ class OutgoingStream(GossipStream):
         self._owner.run(self.write(self._request.message))
 
     def dataReceived(self, data: bytes) -> None:
+        """Decode the bytes of the response. Ignore bytes that follow it, also while it is still being decoded."""
         if not self._ended and not self._is_reading:
             self._owner.run(self._read_response(data))
 
     def _read_response(self, data: bytes) -> Steps[None]:
         """Decode received bytes. When the response is complete, report it and close the connection."""
+        # If this request is a join, further joins wait meanwhile: they would only fetch the same state again.
         self._owner.turns.reading(self._request)
         try:
             response = yield from self.read(data)
@@ -514,12 +551,13 @@ class OutgoingStream(GossipStream):
             self.transport.loseConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
+        """Fail the request if it has no outcome yet, unless a complete response is still being decoded."""
         super().connectionLost(reason)
         if not self._is_reading:
             self._fail("EOF" if reason.check(ConnectionDone) else reason.getErrorMessage())
 
     def connection_failed(self, failure: Failure) -> None:
-        """The connection attempt failed."""
+        """Fail the request, because the connection could not be made."""
         self._fail(dial_error(failure, self._target()) or failure.getErrorMessage())
 
     def _target(self) -> str:
@@ -527,6 +565,7 @@ class OutgoingStream(GossipStream):
         return str(DialTarget(host_of(addr), port))
 
     def timeoutConnection(self) -> None:
+        """Fail the request and abort the connection. The error says "dial" if no connection was made in time."""
         operation = "dial" if self.transport is None else "read"
         self._fail(f"{operation} {self._target()}: i/o timeout")
         self.abandon()

@@ -50,9 +50,35 @@ TERM_MAX = (1 << 64) - (1 << 32)
 
 class RaftCore(Elections, Follower):
     """
-    One server of a Raft group. L{ServerState} describes its attributes and its arguments.
+    One server of a Raft group. L{ServerState} describes the arguments of its constructor.
 
-    The argument C{now} of each method is the time in seconds of one monotonic clock.
+    The I{driver} is the caller that does the I/O. It passes in messages, the time and the results of disk writes. It
+    then carries out the I{outputs}, such as "send this message", which the methods queue with C{_emit}. The argument
+    C{now} of each method is the time in seconds of one monotonic clock.
+
+    A I{configuration} is the list of the group's servers. A I{user's snapshot} is a backup that an operator restores,
+    unlike the snapshots by which servers shorten their logs.
+
+    Only a leader has C{_leadership}; on other servers it is None. These are its main attributes:
+
+    - C{progress}: what is known about each follower, by its ID. A follower's C{match} is the newest index that it has
+      confirmed.
+    - C{term_start}: the index of the first entry of this leader's term.
+    - C{reads_from}: the index that must be committed before the leader knows of all earlier writes, and may serve
+      reads. It is C{term_start}, but may be lower while disks are full.
+    - C{lease_until}: the end of the I{lease}, the time in which no other server can be elected.
+    - C{transfer}: the running transfer of the leadership to another server, or None.
+    - C{space.refusals}: how often in a row the leader's own disk was full and has refused entries.
+    - C{space.is_lacking}: whether too few servers have disk space to commit a write.
+
+    @ivar log: the Raft log. C{log.last} is the index of its newest entry, C{log.durable} of the newest that is synced
+        to disk, and C{log.commit} of the newest that is both committed and durable. If a full disk has refused entries,
+        C{log.refused_from} is the index of the first; otherwise it is 0.
+    @ivar members: the configurations in the log. C{members.latest} is the one in effect.
+    @ivar _now: the latest C{now}, for the methods that do not get the time.
+    @ivar _timing: the timeouts, a C{Timing}.
+    @ivar _election_at: when this server starts an election, unless it hears from a leader first.
+    @ivar _tickets: the number of the latest read.
     """
 
     # ---- messages and time ----
@@ -69,6 +95,7 @@ class RaftCore(Elections, Follower):
         if not 0 <= getattr(message, "term", 0) <= TERM_MAX:
             return
         match message:
+            # A leader whose log provably has another history than this server's must not overwrite this log.
             case AppendEntries() | InstallSnapshot() if sender != self.leader and self._leads_other_cluster(
                 sender, message.term
             ):
@@ -92,7 +119,11 @@ class RaftCore(Elections, Follower):
 
     def wake(self, now: float) -> None:
         """
-        Do what is due at C{now}: start an election, send heartbeats, or end a leadership or a transfer that timed out.
+        Do what is due at C{now}.
+
+        A leader sends heartbeats, gives up a leadership transfer that has timed out, and checks its disk. It steps down
+        if no majority has replied in time (C{lost_at}), or if full disks keep it from serving reads. Any other server
+        starts an election if its election timeout has passed.
         """
         self._now = now
         leadership = self._leadership
@@ -112,8 +143,11 @@ class RaftCore(Elections, Follower):
 
     def _blocks_reads(self, leadership: Leadership, now: float) -> bool:
         """
-        Return whether this leader should step down, because full disks have for too long kept it from committing the
-        entry that reads wait for. A leader with a shorter log may do better.
+        Return whether this leader should step down because it cannot serve reads.
+
+        Reads wait until the entry C{reads_from} is committed, and full disks can prevent that. The leader waits for
+        disk space until C{give_up_at}. After that, another server should try, whose shorter log may not need such a
+        commit.
         """
         return now >= leadership.space.give_up_at and self.log.commit < leadership.reads_from
 
@@ -141,9 +175,11 @@ class RaftCore(Elections, Follower):
         out in this order. A leader first adds the messages that are due for its followers.
         """
         if self._leadership is not None:
+            # While this server's disk is full, or is being tested for a stall, each reply may decide a handover.
             if self._leadership.space.refusals or self._leadership.disk.is_waiting:
                 self._leave_slow_disk(self._leadership, self._now)
             self._leadership.flush(self._now)
+        # Add the output that stores the newly appended entries.
         self._emit_persist()
         out = self._out[:]
         self._out.clear()
@@ -157,7 +193,7 @@ class RaftCore(Elections, Follower):
         return self.log.commit
 
     def propose(self, data: bytes, now: float, *, extensions: bytes | None = None, appended_at: bytes = NO_TIME) -> int:
-        """Append one command; see L{propose_all}."""
+        """Append one command to the leader's log, and return its index. Arguments and errors: see L{propose_all}."""
         return self.propose_all((data,), now, extensions=extensions, appended_at=appended_at)
 
     def propose_all(
@@ -166,8 +202,10 @@ class RaftCore(Elections, Follower):
         """
         Append one or more commands to the leader's log.
 
-        @return: the index of the first entry. L{Commit} reports when entries are committed.
-        @raise NoLeader: this server is not the leader, or is transferring its leadership. Nothing was appended.
+        @param extensions: stored unchanged in the field C{extensions} of each entry.
+        @param appended_at: the encoded time of day, stored in each entry.
+        @return: the index of the first entry. The output L{Commit} reports when entries are committed.
+        @raise NoLeader: this server is not the leader, or accepts no proposals now. Nothing was appended.
         @raise DiskFull: too many servers have a full disk. Nothing was appended.
         """
         self._require_space()
@@ -194,7 +232,11 @@ class RaftCore(Elections, Follower):
 
     def read(self, now: float) -> int:
         """
-        Request a linearizable read, without an entry in the log (Raft 8).
+        Start a linearizable read: one that sees every write that was acknowledged before the read began (Raft 8).
+
+        The read needs no log entry. It may go ahead when a majority has confirmed that this server still leads, and the
+        read's index is committed. The output L{ReadReady} then tells the driver up to which index the log must be
+        applied before it reads the state.
 
         @return: a number that identifies this read in the later output L{ReadReady} or L{ReadFailed}.
         @raise NoLeader: this server is not the leader.
@@ -204,7 +246,9 @@ class RaftCore(Elections, Follower):
             raise self._no_leader_error()
         self._now = now
         self._tickets += 1
+        # A new leader's commit index may lag behind acknowledged writes, until it has committed reads_from.
         index = max(self.log.commit, leadership.reads_from)
+        # The only voter of a group needs no confirmation from others.
         if self.log.commit >= index and self.members.is_alone(self.id):
             self._emit(ReadReady(self._tickets, index))
         else:
@@ -223,8 +267,8 @@ class RaftCore(Elections, Follower):
         """
         Return whether this server leads, knows what is committed, and has recently heard from a majority.
 
-        Unlike L{lease_valid}, this is also true after a failed leadership transfer. Each read must then wait for a
-        round of heartbeats.
+        Unlike L{lease_valid}, this is also true after a failed leadership transfer. The chosen successor may then still
+        be elected at any time, so each read must wait until a majority has replied to new heartbeats.
         """
         leadership = self._leadership
         return leadership is not None and self.log.commit >= leadership.reads_from and now < leadership.lease_until
@@ -255,6 +299,7 @@ class RaftCore(Elections, Follower):
         also have committed an entry of this term, because before that the leader itself may not know what is committed
         (Raft 8).
         """
+        # The goal is the commit index in the leader's first message, and None until that has arrived.
         goal, log = self._catch_up_to, self.log
         return goal is not None and log.commit >= goal and log.term(log.commit) == self.term
 
@@ -276,6 +321,7 @@ class RaftCore(Elections, Follower):
         self._append_own(EntryType.CONFIGURATION, data, NO_TIME)
         self._emit_persist()
         self._adopt_configuration(self.log.last, configuration)
+        # The only voter has no other leader to wait for, so it elects itself at once.
         if self.members.was_always_alone(self.id):
             self._election_at = now
 
@@ -292,15 +338,27 @@ class RaftCore(Elections, Follower):
         return self._reconfigure(lambda latest: changes.with_voter(latest, id, address), now)
 
     def add_nonvoter(self, id: str, address: str, now: float) -> int:
-        """Add a non-voter; a voter remains a voter. As L{add_voter}."""
+        """
+        Add a server that receives the log but does not vote. If the server is a voter already, it remains one.
+
+        @return: the index of the configuration entry. The errors are those of L{add_voter}.
+        """
         return self._reconfigure(lambda latest: changes.with_nonvoter(latest, id, address), now)
 
     def demote(self, id: str, now: float) -> int:
-        """Make a voter a non-voter. As L{add_voter}."""
+        """
+        Make a voter a non-voter, which receives the log but does not vote.
+
+        @return: the index of the configuration entry. The errors are those of L{add_voter}.
+        """
         return self._reconfigure(lambda latest: changes.with_demotion(latest, id), now)
 
     def remove_server(self, id: str, now: float) -> int:
-        """Remove a server. If it is this one, it steps down when the change is committed. As L{add_voter}."""
+        """
+        Remove a server from the group. A leader that removes itself steps down when the change is committed.
+
+        @return: the index of the configuration entry. The errors are those of L{add_voter}.
+        """
         return self._reconfigure(lambda latest: changes.without(latest, id), now)
 
     def _reconfigure(self, change: Callable[[Configuration], Configuration], now: float) -> int:
@@ -314,6 +372,7 @@ class RaftCore(Elections, Follower):
             raise Unavailable("another configuration change is not committed yet")
         configuration = change(self.members.latest)
         voters = changes.voters_of(configuration)
+        # If only followers have full disks, a change is allowed whose new voters have enough space to commit it.
         if leadership.space.refusals or (self.no_space and not leadership.has_space_for(voters, now)):
             raise DiskFull
         self._now = now
@@ -359,16 +418,20 @@ class RaftCore(Elections, Follower):
 
     def restored(self, now: float) -> None:
         """
-        Continue the log after a user's snapshot, which the driver has stored and loaded into the state machine.
-        Uncommitted entries are dropped (L{Dropped}).
+        Finish the restore that L{start_restore} has begun. The driver calls this when it has stored the user's
+        snapshot, and has replaced the state with it.
 
-        For the group, the snapshot is like one more entry of this leader's term: it is permanent when the entry after
-        it is committed. If this server loses its leadership before that, the next leader's log may lack it; then this
-        server receives a snapshot from that leader (L{Follower}).
+        The log is emptied, and its next entry follows the snapshot's index. Uncommitted entries are dropped, which the
+        output L{Dropped} reports. The group keeps its current servers.
+
+        The restore is permanent only when the group has committed an entry after the snapshot, so a leader appends an
+        empty one. If it loses its leadership before that commit, the next leader may still have the old state. That
+        leader then sends its own snapshot to this server, which undoes the restore.
         """
         if self._restoring is None or self.role is Role.STOPPED:
             return
         self._now = now
+        # These are the index and term that start_restore has chosen for the snapshot.
         (index, term), self._restoring = self._restoring, None
         if self.log.commit < self.log.last:
             self._emit(Dropped(self.log.commit))
@@ -404,6 +467,7 @@ class RaftCore(Elections, Follower):
         leadership = self._require_leadership()
         voters = [follower for follower in leadership.progress.values() if self.members.is_voter(follower.id)]
         if to is None and voters:
+            # Choose the voter with the most entries and, among equals, the most recent contact.
             to = max(voters, key=lambda follower: (follower.match, follower.contact)).id
         if to is None or all(follower.id != to for follower in voters):
             raise RequestRefused("cannot find peer" if to is None else f"server {to!r} is not another voter")
@@ -418,7 +482,10 @@ class RaftCore(Elections, Follower):
         self._set_leader("", "")
 
     def _no_leader_error(self) -> NoLeader:
-        """Return the error for a refused proposal. If this server leads, the text says what it is busy with."""
+        """
+        Return the error for a refused proposal. If this server leads, the text names what keeps it from accepting
+        proposals: a restore, or a leadership transfer.
+        """
         if self._leadership is None:
             return NoLeader()
         reason = "restore" if self._leadership.restoring else "leadership transfer"
@@ -461,24 +528,26 @@ class RaftCore(Elections, Follower):
         if not self.log.persisted(index, term):
             return
         if (leadership := self._leadership) is not None:
+            # The disk has now stored all entries that it had refused, so it no longer counts as full.
             if leadership.space.refusals and not self.log.refused_from and index == self.log.last:
                 leadership.space.refusals = 0
             self._advance_commit(now)
         else:
+            # The leader may have reported these entries as committed before they were durable here.
             self._commit_to(self._known_commit, now)
 
     def persist_failed(self, index: int, now: float) -> None:
         """
-        Handle a failed write to the disk. The log store has dropped everything after C{index}, the newest durable
-        entry. The driver calls this once for all outstanding L{Persist}s.
+        Handle a write that the disk has refused. The log store has dropped everything after C{index}, the newest
+        durable entry. The driver calls this once for all L{Persist} outputs that are not finished.
 
         A follower drops the entries too, as it has never confirmed them. A leader may have sent them, so it must not
         put others at their indexes (Raft 5.3, log matching). It keeps them in memory, and retries until they are stored
         or its leadership ends.
 
-        A leader without followers has sent nothing, so it drops the entries (L{Dropped}). There are two exceptions: the
-        change that removed its followers is uncommitted, and was sent to them; or the first entry of its term is
-        uncommitted.
+        A leader without followers has sent nothing, so it drops the entries, and reports that with L{Dropped}. But it
+        keeps them while a membership change is uncommitted, since removed followers may have received that change. It
+        also keeps them while the first entry of its term is uncommitted.
         """
         self._now = now
         index = max(index, self.log.durable)
@@ -501,11 +570,17 @@ class RaftCore(Elections, Follower):
         self.members.compacted(index)
 
     def snapshot_sent(self, to: str, now: float) -> None:
-        """All bytes of a snapshot were sent. The follower's reply is due within C{Timing.snapshot}."""
+        """
+        Record that all bytes of a snapshot were sent to the follower C{to}. Its reply is due within the timeout
+        C{Timing.snapshot}.
+        """
         self._wait_for_snapshot(to, now, now + self._timing.snapshot)
 
     def snapshot_failed(self, to: str, now: float) -> None:
-        """Sending a snapshot failed. It is tried again after half of C{Timing.snapshot}."""
+        """
+        Record that a snapshot has not reached the follower C{to}, or was refused. The leader tries again after half of
+        the timeout C{Timing.snapshot}.
+        """
         self._wait_for_snapshot(to, now, now + self._timing.snapshot / 2)
 
     def _wait_for_snapshot(self, to: str, now: float, until: float) -> None:
@@ -531,6 +606,7 @@ class RaftCore(Elections, Follower):
     # ---- replies to the leader ----
 
     def _progress(self, id: str) -> Progress | None:
+        """Return what this leader knows about a follower; None if it does not lead, or has no such follower."""
         return self._leadership.progress.get(id) if self._leadership is not None else None
 
     def _on_append_reply(self, message: AppendEntriesReply, sender: str, now: float) -> None:
@@ -538,18 +614,22 @@ class RaftCore(Elections, Follower):
         Handle a follower's reply to C{AppendEntries}: update its progress, and commit what a majority now has (Raft
         5.3).
 
-        A reply that neither accepts nor refuses the entries belongs to an old request, or comes from a follower that is
-        installing a snapshot. Such a reply does not even count as contact with the follower.
+        A reply with a later term makes this leader step down, and one with an earlier term is ignored. In this term, a
+        follower accepts the entries (C{success}), or rejects them because its log does not match (C{no_retry_backoff}).
+        If it does neither, it takes no entries now: its disk is full, or it installs a snapshot. Such a reply does not
+        count as contact with the follower.
         """
         progress = self._progress(sender)
         leadership = self._leadership
         if progress is None or leadership is None:
             return
+        # A reply about entries that the follower had not confirmed yet shows whether its disk is full.
         if message.term == self.term and message.match_index > progress.match:
             leadership.note_space(progress, message, now)
         if message.term > self.term:
             self._become_follower(message.term, now)
         elif message.term == self.term and (message.success or message.no_retry_backoff):
+            # The round is the number of the request, by which the leader knows when it was sent.
             leadership.note_contact(progress, message.round, now)
             leadership.answered(progress, message, now)
             self._advance_commit(now)
@@ -571,5 +651,6 @@ class RaftCore(Elections, Follower):
             leadership.snapshot_installed(progress, message.last_log_index)
             self._advance_commit(now)
         elif message.term == self.term:
+            # After a refusal, the next attempt uses a snapshot that includes an entry of this term.
             progress.has_refused_snapshot = progress.mode is Mode.SNAPSHOT
             self.snapshot_failed(sender, now)

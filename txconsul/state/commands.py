@@ -1,8 +1,13 @@
 """
-The table of commands: type byte -> record, and the function that applies it.
+The table of commands. A I{command} is a write as it stands in the Raft log: one byte for its type, and an encoded
+record. For each type, the table has the record's class and the function that applies it to the state.
 
-An apply function gets the store, the entry's index and the record. It returns the result for the proposer, as in
-Consul's state machine: None, a bool for a compare-and-set, or an exception instance if the command is refused.
+An apply function gets the store, the index of the log entry, and the record. It returns the result for the client that
+has proposed the write, as in Consul's state machine: mostly None, or a bool for a check-and-set. To refuse the command,
+it raises L{InvalidRequest}.
+
+A stored row has the indexes of its creation and of its last change. C{tables.indexes} has the index of each table's
+last change, which blocking queries (long polls) compare. C{tables.write} stores a row and sets all of these.
 
 Source: Consul's documentation of the KV store, sessions and transactions; docs/internals/wire/raft.md, section 2.
 """
@@ -68,8 +73,10 @@ class LogCommand(msgspec.Struct, frozen=True):
     """
     How one type of command is decoded and applied.
 
-    @ivar read: decodes the body, if it is not simply the record.
-    @ivar write: encodes the body, likewise.
+    @ivar record: the class of the command's record.
+    @ivar function: applies it; the arguments are the store, the index of the log entry, and the record.
+    @ivar read: decodes the bytes after the type byte; None if they are simply the record in msgpack.
+    @ivar write: encodes the record.
     """
 
     record: type[Record]
@@ -104,6 +111,7 @@ def _apply_kv(store: Store, index: int, request: KVSRequest) -> object:
 
 
 def _apply_tombstone(store: Store, index: int, request: TombstoneRequest) -> None:
+    """Expire the tombstones, the records of deleted keys, up to the index that the request names."""
     if request.op != "reap":
         raise InvalidRequest(f"Invalid Tombstone operation '{request.op}'")
     store.kv.reap(request.reap_index)
@@ -111,6 +119,7 @@ def _apply_tombstone(store: Store, index: int, request: TombstoneRequest) -> Non
 
 def _apply_deregister(store: Store, index: int, request: DeregisterRequest) -> None:
     """Remove a service or a check from the catalog, or the whole node if the request names neither."""
+    # A peer is another cluster, whose imported services have a catalog of their own. No name means the local one.
     registrations = store.of_peer(request.peer_name).registrations
     if request.service_id:
         registrations.delete_service(index, request.node, request.service_id)
@@ -121,7 +130,7 @@ def _apply_deregister(store: Store, index: int, request: DeregisterRequest) -> N
 
 
 def _apply_session(store: Store, index: int, request: SessionRequest) -> object:
-    """Create or destroy a session."""
+    """Create or destroy a session, with which a client holds locks on keys."""
     if request.op == "create":
         return store.sessions.create(index, request.session)
     if request.op != "destroy":
@@ -131,7 +140,7 @@ def _apply_session(store: Store, index: int, request: SessionRequest) -> object:
 
 
 def _apply_prepared_query(store: Store, index: int, request: PreparedQueryRequest) -> None:
-    """Create, update or delete a prepared query."""
+    """Create, update or delete a prepared query: a stored search for the instances of a service."""
     query = request.query or PreparedQuery()
     if request.op == "delete":
         store.prepared_queries.delete(index, query.id)
@@ -142,8 +151,12 @@ def _apply_prepared_query(store: Store, index: int, request: PreparedQueryReques
 
 
 def _apply_autopilot(store: Store, index: int, request: AutopilotSetConfigRequest) -> object:
-    """Store Autopilot's configuration. For a check-and-set, return whether the request's index matched."""
+    """
+    Store the configuration of Autopilot, which manages the Raft servers. For a check-and-set, return whether the
+    request's index matched.
+    """
     table = store.tables.autopilot
+    # The table has one row, under the empty key.
     present = table.rows.get("")
     if request.cas and (present is None or request.config.modify_index != present.modify_index):
         return False
@@ -173,6 +186,7 @@ class LegacyACL(Record, frozen=True):
 
 
 def _apply_legacy_acl(store: Store, index: int, request: LegacyACL) -> object:
+    """Refuse a command of the ACL system that Consul has removed."""
     raise InvalidRequest("legacy ACL command has been removed with the legacy ACL system")
 
 
@@ -183,6 +197,7 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
     Before Consul 1.9, intentions had a table of their own. Of the commands in that old format, only C{delete-all} is
     supported: it empties the old table, and records that intentions are now config entries.
     """
+    # A command in the current format has a mutation. All the rest of this function is for the old format.
     if request.mutation is not None:
         store.intentions.change(index, request.op, request.mutation)
         return
@@ -193,6 +208,7 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
     if request.op != "delete-all":
         raise InvalidRequest(f"Invalid Intention operation '{request.op}'")
     tables = store.tables
+    # The old table exists as the records that were kept from a snapshot, and as their converted copies.
     tables.preserved.pop(Command.INTENTION, None)
     tables.old_intentions.clear()
     for name in ("connect-intentions", "config-entries"):
@@ -202,13 +218,17 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
 
 
 def _apply_federation_state(store: Store, index: int, request: FederationStateRequest) -> object:
-    """Write or delete a datacenter's federation state, which lists its mesh gateways."""
+    """
+    Write or delete a datacenter's federation state. That lists its mesh gateways, the proxies through which other
+    datacenters reach it.
+    """
     state, table = request.state or FederationState(), store.tables.federation_states
     name = state.datacenter.lower()
     present = table.rows.get(name)
     if request.op == "upsert":
         if not name:
             raise InvalidRequest("missing datacenter on federation state")
+        # A copy from the primary datacenter brings the index that it has there. Otherwise this entry's index is used.
         state = replace(state, primary_modify_index=state.primary_modify_index or index)
         store.tables.write(index, table, name, state)
         return True
@@ -222,10 +242,11 @@ def _apply_federation_state(store: Store, index: int, request: FederationStateRe
 
 def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> object:
     """
-    Assign manually chosen virtual IPs to a service. The response says whether the service was found, and which other
-    services have lost one of these IPs.
+    Assign manually chosen virtual IPs to a service: addresses that stand for the service in the mesh. The response says
+    whether the service was found, and which other services have lost one of these IPs.
     """
     service, ips = request.service, request.manual_ips or ()
+    # None means that the service has no virtual IP at all, so it counts as not found.
     if store.virtual_ips.manual(service.service_name.name, service.peer) is None:
         return AssignServiceManualVIPsResponse()
     losers = store.virtual_ips.assign_manual(index, service, ips)
@@ -233,20 +254,27 @@ def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> ob
 
 
 def _peering_command(record: type[R], function: Callable[[Store, int, R], object]) -> LogCommand:
-    """Return the L{LogCommand} for a command about peerings. These are encoded with protobuf instead of msgpack."""
+    """
+    Return the L{LogCommand} for a command about peerings, the links to other clusters. These commands are encoded with
+    protobuf instead of msgpack.
+    """
     return LogCommand(
         record, function, lambda body: _coder(record).decode(body), lambda command: _coder(record).encode(command)
     )
 
 
 def _coder(record: type[Record]) -> Coder[Record]:
-    from txconsul.codec.peering import coder  # a server has loaded it; a client agent does without protobuf
+    """Return the protobuf encoder and decoder for a record class."""
+    from txconsul.codec.peering import coder  # imported here, so that a client agent never loads protobuf
 
     return coder(record)
 
 
 def _read_coordinates(body: bytes) -> CoordinateBatch:
-    """Decode a batch of network coordinates. Unlike other commands, its body is a bare msgpack list."""
+    """
+    Decode a batch of network coordinates, from which round-trip times between nodes are estimated. Unlike other
+    commands, its body is a bare msgpack list.
+    """
     updates = unpack(body)
     if updates is not None and not isinstance(updates, list):
         raise BadMessage("expected a list of coordinates")
@@ -255,6 +283,7 @@ def _read_coordinates(body: bytes) -> CoordinateBatch:
 
 
 def _write_coordinates(batch: CoordinateBatch) -> bytes:
+    """Encode a batch of network coordinates as a bare msgpack list."""
     return pack([to_wire(Coordinate)(update) for update in batch.updates])
 
 
@@ -342,6 +371,7 @@ def decode_command(data: bytes) -> tuple[int, Record | None]:
     """
     if not data:
         raise Corrupt("an empty command")
+    # One bit of the first byte says that a server may skip the command if it does not know the type.
     type_ = data[0] & ~IGNORABLE
     row = COMMANDS.get(type_)
     if row is not None:
@@ -369,7 +399,8 @@ def apply(store: Store, index: int, type_: int, record: object) -> object:
         return row.function(store, index, record)
     except InvalidRequest as refusal:
         tables.rollback(mark)
-        # it is now a value; its context and traceback would keep the call's variables, and so a reference cycle
+        # The exception is returned as a value. Its context and traceback would keep this call's variables alive in a
+        # reference cycle.
         refusal.__context__ = None
         return refusal.with_traceback(None)
     except UnknownCommand:
@@ -378,6 +409,7 @@ def apply(store: Store, index: int, type_: int, record: object) -> object:
 
 
 def _command_name(type_: int) -> str:
+    """Return a command's type for an error message: its number, and its name if that is known."""
     try:
         return f"{type_} ({Command(type_).name})"
     except ValueError:

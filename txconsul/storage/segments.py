@@ -10,7 +10,8 @@ crash at any moment leaves either the log before or the log after the change.
 Rule 3: the state in memory (C{first}, C{last}, the tail, the terms) is the log as the caller sees it; L{LogIndex} is
 the log as it is on the disk. They differ by the batch that is being written and the next one.
 
-Rule 4: the end of each segment is a reserve, which only L{SegmentLog.append_reserved} and cuts use.
+Rule 4: the end of each segment is a reserve, so that a few essential writes succeed even on a full disk. Only
+L{SegmentLog.append_reserved} and cuts use it. A cut is a truncation (of the newest entries) or a reset (of all).
 
 Sources: Raft (Ongaro and Ousterhout, 2014) 5.3 for the requirements; the format is specific to txconsul,
 docs/internals/storage.md.
@@ -70,7 +71,12 @@ class _Flight(msgspec.Struct):
     """
     A batch that is being written, and the Deferreds that wait for it.
 
+    @ivar new: whether the segment is created with this batch.
+    @ivar cut: the truncation or reset that precedes its entries, or None.
+    @ivar first: the index of its first entry; 0 if it has none.
     @ivar size: bytes of its entries.
+    @ivar end: the offset in the segment at which it ends.
+    @ivar offsets: the offset in the segment of each entry.
     """
 
     segment: Segment
@@ -89,9 +95,28 @@ class SegmentLog:
     """
     The Raft log, stored in the segment files of one directory.
 
+    An entry is I{pending} from its append until its batch starts to be written, and I{durable} when that batch is
+    synced.
+
     @ivar first: the index of the oldest entry; 0 if the log is empty.
     @ivar last: the index of the newest entry; 0 if the log is empty.
     @ivar note: a message about data that recovery removed, or None.
+    @ivar _index: where the durable entries lie in the segment files.
+    @ivar _tail: the newest entries, cached in memory from the index C{_tail.first} on.
+    @ivar _terms: the term of every entry, in memory.
+    @ivar _durable: the index of the newest durable entry.
+    @ivar _parts: the encoded pending entries, in three pieces each. C{_lengths} has the encoded size of each entry, and
+        C{_pending_first} is the index of the first.
+    @ivar _reserved_count: how many pending entries, from the first on, may use the reserve.
+    @ivar _cut: the truncation or reset that the next batch records before its entries, or None.
+    @ivar _waiters: the Deferreds of L{sync} that wait for the next batch.
+    @ivar _flight: the batch that is being written, or None.
+    @ivar _number: the sequence number of the last written batch.
+    @ivar _refusing: the segment in which a write has just failed for lack of space, although it is preallocated.
+    @ivar _broken: the text of the error after which nothing may be written any more, or None.
+    @ivar _closing: the Deferreds that wait for L{close}; None until it is called.
+    @ivar _reading: the segment that is open for reading, and its file descriptor; or None.
+    @ivar _counts: the counters for the metrics.
     """
 
     log = Logger()
@@ -136,6 +161,7 @@ class SegmentLog:
         recovered = recover(self._files, directory, repair)
         self._index: LogIndex = recovered.log
         for segment in self._index.segments:
+            # so that the file can still be read if another program deletes it
             self._files.keep_open(segment.path)
         self._terms = recovered.terms
         self._number = recovered.number
@@ -145,22 +171,23 @@ class SegmentLog:
         self.first = next((segment.first for segment in self._index.segments if segment.offsets), 0)
         self._durable = self.last
         self._tail.first = self.last + 1
-        # the next batch: frames of the entries from _pending_first on, after _cut
+        # the next batch
         self._parts: list[bytes] = []
         self._lengths: list[int] = []
         self._pending_first = 0
-        self._reserved_count = 0  # how many of them, from the first on, may use the reserve
-        self._refusing: Segment | None = None  # its preallocated space could not be written
+        self._reserved_count = 0
+        self._refusing: Segment | None = None
         self._cut: Cut | None = None
         self._waiters: list[Deferred[int]] = []
         self._flight: _Flight | None = None
         self._broken: str | None = None
-        self._closing: list[Deferred[None]] | None = None  # callers of close
-        self._released = False
-        self._ended_already = False
+        self._closing: list[Deferred[None]] | None = None
+        self._released = False  # whether the files and the thread were told to close
+        self._ended_already = False  # whether the thread has ended
         self._write_descriptor: int | None = None  # of the last segment; used only in the thread
         self._zeros_end = 0  # of the zeros written ahead in that segment; used only in the thread
         self._reading: tuple[Segment, int] | None = None
+        # closes the file descriptor that _reserve_descriptor holds
         self._release_spare: Callable[[], object] = lambda: None
         self._reserve_descriptor()
         self._to_delete: list[str] = []  # files to delete, the oldest first; used only in the background thread
@@ -171,6 +198,7 @@ class SegmentLog:
         """
         Add entries to the log in memory. The next L{sync} writes them to the disk.
 
+        @raise GapInLog: the indexes are not consecutive, or do not continue the log.
         @raise ValueError: an entry cannot be stored; none was appended.
         """
         self._check_writable()
@@ -188,13 +216,14 @@ class SegmentLog:
             self.first = first
             self._terms.truncate(0)
         self.last = newest.index
+        # Only changes of the term need recording. If all entries have one term, the first is enough.
         for entry in entries if entries[0].term != newest.term else entries[:1]:
             self._terms.add(entry.index, entry.term)
 
     def append_reserved(self, entries: Sequence[Entry]) -> None:
         """
-        Append entries that may use the reserve at the end of a segment, unless ordinary entries precede them in the
-        batch.
+        Append entries that may use the reserve at the end of a segment. A batch is written as a whole, so it uses the
+        reserve only if all of its entries were appended this way.
         """
         before = len(self._lengths)
         self.append(entries)
@@ -210,7 +239,8 @@ class SegmentLog:
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
         """
-        Return the entries from C{low} to before C{high}: at least one, and no more than have C{bytes_max} of data.
+        Return the entries with the indexes from C{low} to C{high - 1}. The list ends early where its data would exceed
+        C{bytes_max} bytes, but the first entry is always included.
         """
         self._check_in_log(low)
         high = min(high, self.last + 1)
@@ -246,7 +276,7 @@ class SegmentLog:
         return self._reads.run(open_and_read, self._files, places).addCallback(lambda stored: stored + newest)
 
     def term(self, index: int) -> int:
-        """See L{ILogStore.term}. This never reads from the disk."""
+        """Return the term of the entry at C{index}. This never reads from the disk."""
         self._check_in_log(index)
         return self._terms.term(index)
 
@@ -259,9 +289,11 @@ class SegmentLog:
             return
         self._counts.tail_truncations += self.last - max(index, self.first - 1)
         if self._lengths and index >= self._pending_first - 1:
+            # All removed entries are still pending, so the disk need not learn of them.
             self._drop_pending(index - self._pending_first + 1)
         else:
             self._drop_pending(0)
+            # If no entry remains, the cut is a reset.
             self._cut = _merge_cuts(self._cut, Cut(max(index, 0), index < self.first))
         self._forget_after(index)
 
@@ -277,12 +309,15 @@ class SegmentLog:
         self._forget_after(0)
 
     def compact(self, index: int) -> None:
-        """Delete the full segments whose entries are all durable and not after C{index}."""
+        """
+        Free disk space: delete the oldest segments whose entries are all durable, and have an index of at most
+        C{index}. The newest segment always stays.
+        """
         if self._broken is None and self._closing is None:
             self._delete_segments(self._index.take_old(min(index, self._durable)))
 
     def needed_files(self) -> Sequence[str]:
-        """See L{txconsul.storage.file_system.HasNeededFiles}."""
+        """Return the paths of the segment files that the log still uses."""
         return [segment.path for segment in self._index.segments]
 
     def _check_writable(self) -> None:
@@ -293,6 +328,7 @@ class SegmentLog:
             raise DiskFailed(f"the log in {self._directory} was closed")
 
     def _check_in_log(self, index: int) -> None:
+        """Raise C{KeyError} if the log has no entry at C{index}."""
         if not self.last or not self.first <= index <= self.last:
             raise KeyError(index)
 
@@ -320,7 +356,10 @@ class SegmentLog:
         return durable if self.last and durable >= self.first else 0
 
     def _delete_segments(self, old: list[Segment]) -> None:
-        """Forget the entries of segments that were taken out of the index, and delete their files in the background."""
+        """
+        Forget the entries of old segments, and delete their files in the background. The caller has already removed
+        these segments from C{_index}.
+        """
         if not old:
             return
         if self._reading is not None and self._reading[0] in old:
@@ -364,18 +403,21 @@ class SegmentLog:
 
     def _start(self) -> None:
         """
-        Encode the pending entries as a batch, and let the thread write it: to a new segment if the last has no room.
+        Encode the pending entries as a batch, and let the log's thread write it. If the last segment has no room for
+        the batch, the thread creates a new segment.
         """
         segments = self._index.segments
         size = batch_bytes(self._lengths)
         active = segments[-1] if segments else None
         header = b""
+        # A batch may use the reserve if all its entries may, or if it has only a cut.
         is_reserved = self._reserved_count == len(self._lengths)
         if active is None or not self._fits(active, size, is_reserved=is_reserved):
             sequence = 1 if active is None else active.sequence + 1
             path = os.path.join(self._directory, segment_name(sequence))
             capacity = max(self._segment_bytes, BATCHES_FROM + size + self._reserve_bytes)
             segment = Segment(path, sequence, self._salt(8), capacity)
+            # The header records where the previous segment ends, so that recovery notices if that is cut short.
             end = 0 if active is None else active.end
             header = encode_segment_header(SegmentHeader(sequence, segment.salt, self._number + 1, end))
         else:
@@ -390,10 +432,17 @@ class SegmentLog:
         )
         self._parts, self._lengths, self._cut, self._reserved_count = [], [], None, 0
         self._flight = flight
+        # Only a new segment has a header. For a batch that may use the reserve, even a small segment will do.
         work = self._write if not header else self._create_any_size if is_reserved else self._create
         self._worker.run(work, segment, header + data).addCallbacks(self._on_written, self._on_write_failed)
 
     def _fits(self, segment: Segment, size: int, *, is_reserved: bool) -> bool:
+        """
+        Return whether a batch of C{size} bytes fits into the rest of a segment.
+
+        @param is_reserved: whether the batch may use the reserve. Such a batch avoids a segment that has just refused a
+            write, so that it is tried in a new file.
+        """
         if is_reserved:
             return segment.end + size <= segment.capacity and segment is not self._refusing
         return segment.end + size <= segment.capacity - self._reserve_bytes
@@ -412,6 +461,7 @@ class SegmentLog:
             self._index.cut(flight.cut)
         self._index.add(flight.first, flight.offsets, flight.end)
         if flight.cut is not None:
+            # Delete the oldest segments if the cut has left them without entries.
             self._delete_segments(self._index.take_old(0))
         self._durable = self._durable_index()
         self._tail.trim(self._durable)
@@ -442,6 +492,7 @@ class SegmentLog:
             if not flight.new:
                 self._refusing = flight.segment
             self._drop_pending(0)
+            # The failed batch's cut is not on the disk, so the next batch must record it.
             self._cut = _merge_cuts(flight.cut, self._cut)
             durable = self._durable_index()
             self._forget_after(durable)
@@ -486,7 +537,10 @@ class SegmentLog:
     # ---- in the thread ----
 
     def _create_any_size(self, segment: Segment, data: bytes) -> None:
-        """Create a segment of the usual size or, without space for that, a small one that is all reserve."""
+        """
+        Create a segment of the usual size. If the disk has no space for that, create a small one, whose free space is
+        only enough to serve as a reserve.
+        """
         try:
             self._create(segment, data)
         except DiskFull:
@@ -494,7 +548,12 @@ class SegmentLog:
             self._create(segment, data)
 
     def _create(self, segment: Segment, data: bytes) -> None:
-        """Create a segment with its header and first batch. It gets its final name when it is durable."""
+        """
+        Create a segment's file under a temporary name, write C{data} to it, sync it, and rename it. Then record in a
+        separate file that this is the newest segment, so that recovery would notice its loss.
+
+        @param data: the segment's header and its first batch.
+        """
         files, new = self._files, segment.path + NEW_SUFFIX
         with DiskErrors(new), _refuse_if_deleted(new):
             make_missing(files, self._directory)
@@ -504,8 +563,11 @@ class SegmentLog:
                 files.allocate(descriptor, segment.capacity)
                 write_all(files, descriptor, data, 0)
                 files.sync(descriptor)
+            # DiskErrors turns an OSError into DiskFull or DiskFailed. With is_lost it is always DiskFailed, because the
+            # state of the disk is then unknown.
             with DiskErrors(segment.path, is_lost=True):
-                self._close_write_descriptor()  # first, since the process may have no other for the directory
+                # Close the previous segment first: syncing the directory needs a free file descriptor.
+                self._close_write_descriptor()
                 with _refuse_if_deleted(new):
                     files.rename(new, segment.path)
                 files.sync_directory(self._directory)
@@ -515,23 +577,29 @@ class SegmentLog:
                 files.unlink(new)
             raise
         self._write_descriptor, self._zeros_end = descriptor, 0
-        with suppress(OSError):  # the segment is durable without it, and the next start writes the note
+        with suppress(OSError):  # the segment is durable without that file, and the next start writes it
             write_newest(files, self._directory, Newest(segment.sequence, files.size(descriptor)))
         files.keep_open(segment.path)
 
     def _write(self, segment: Segment, data: bytes) -> None:
-        """Append one batch to a segment's file, and sync it. L{_ZEROS_AHEAD_BYTES} explains the zeros after it."""
+        """
+        Append one batch to a segment's file, and sync it.
+
+        The first write to a preallocated block changes the file's metadata, which doubles the time of a sync. So zeros
+        are written ahead of a small batch, up to the offset C{_zeros_end}, and the next batches are spared that cost.
+        """
         files = self._files
         with DiskErrors(segment.path):
             if self._write_descriptor is None:
                 self._write_descriptor = files.open(segment.path, os.O_RDWR)
             end = segment.end + len(data)
             if end > self._zeros_end and len(data) <= _SMALL_BATCH_BYTES:
-                # first, because a failed write must not leave a complete batch
+                # The zeros come first: if they fail, no complete batch must be left on the disk.
                 self._zeros_end = min(end + _ZEROS_AHEAD_BYTES, segment.capacity)
                 write_all(files, self._write_descriptor, bytes(self._zeros_end - end), end)
             write_all(files, self._write_descriptor, data, segment.end)
-        with DiskErrors(segment.path, is_lost=True):  # after a failed sync, the disk may have anything (fsync-gate)
+        # After a failed sync, the file's content is unknown. So is_lost makes the error fatal, even for a full disk.
+        with DiskErrors(segment.path, is_lost=True):
             files.sync_data(self._write_descriptor)
 
     def _close_write_descriptor(self) -> None:
@@ -541,6 +609,7 @@ class SegmentLog:
 
     def _unlink(self, paths: list[str]) -> None:
         """Delete files in order, each durably before the next, so that a crash leaves no gap between segments."""
+        # Files that an earlier call has failed to delete are still in the list, and go first.
         self._to_delete += paths
         while self._to_delete:
             with suppress(FileNotFoundError):
@@ -551,7 +620,10 @@ class SegmentLog:
     # ---- reading ----
 
     def _read_stored(self, low: int, high: int, bytes_max: int) -> list[Entry]:
-        """Read entries from C{low} on from one segment: at least one, then up to about C{bytes_max}, below C{high}."""
+        """
+        Read entries from the disk, starting at the index C{low}, and return at least one. The read ends before the
+        index C{high}, at the end of the segment, or after about C{bytes_max} bytes, whichever comes first.
+        """
         segment = self._index.find(low)
         if self._reading is None or self._reading[0] is not segment:
             self._stop_reading()
@@ -567,7 +639,10 @@ class SegmentLog:
         return place
 
     def _reserve_descriptor(self) -> None:
-        """Keep a file descriptor free for the next read, which would stop the server if the process had none left."""
+        """
+        Hold a spare file descriptor, which is closed just before a segment is opened for reading. Otherwise that open
+        could fail because the process has no descriptors left, and a failed read stops the server.
+        """
         with suppress(OSError):
             self._release_spare = finalize(self, os.close, os.open(os.devnull, os.O_RDONLY))
 
@@ -581,7 +656,10 @@ class SegmentLog:
 
 @contextmanager
 def _refuse_if_deleted(path: str) -> Iterator[None]:
-    """Raise L{DiskFull} if a new segment is deleted before it has its name. Nothing is damaged, so the log goes on."""
+    """
+    Turn a C{FileNotFoundError} into L{DiskFull}, for a new segment that another program deletes before it is renamed.
+    Nothing is damaged then, and L{DiskFull} is the error that fails one write without breaking the log.
+    """
     try:
         yield
     except FileNotFoundError:
@@ -589,7 +667,11 @@ def _refuse_if_deleted(path: str) -> Iterator[None]:
 
 
 def _merge_cuts(older: Cut | None, newer: Cut | None) -> Cut | None:
-    """Return one truncation or reset with the effect of two consecutive ones. Either may be None."""
+    """
+    Return one cut that has the effect of two consecutive ones. Either may be None.
+
+    A reset wins over a truncation. Of two resets the newer wins, and of two truncations the one that removes more.
+    """
     if older is None or newer is None:
         return older or newer
     if older.reset or newer.reset:

@@ -1,6 +1,15 @@
 """
 The methods C{KVS.*}, which read and write the key-value store.
 
+A function with C{@read} returns C{(index, value)}. The index is the position in the Raft log at which the value last
+changed. The decorator's lambda returns the I{watch keys}, which name the data whose change wakes a blocking query (a
+long poll). A long read is a generator that works I{in steps}: at each C{yield}, the reactor may do other work.
+
+A function with C{@write} runs on the leader, and changes nothing itself. It checks the request, and returns the
+I{command} for the Raft log, or C{NoCommit(reply)} if there is nothing to write. A request's C{op}, also called its
+I{verb}, names the operation, and C{dir_ent} is the key's entry. The C{authorizer} has the permissions of the caller's
+token, and C{leader} has the leader's clock and its state outside the log.
+
 Source: Consul's documentation of the KV HTTP API.
 """
 
@@ -63,7 +72,10 @@ def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int,
 
 
 def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
-    """Return the additional watch keys that a query for a prefix needs while no key has that prefix."""
+    """
+    Return the additional watch keys that a query for a prefix needs while no key has that prefix. In Consul, such a
+    query also wakes for writes to certain similar keys, and clients rely on that.
+    """
     return extra_watch_keys(store.tables.kv.ordered, prefix)
 
 
@@ -80,9 +92,11 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     long read can run in steps.
     """
     authorizer.require_key_list(request.key)
+    # Writes can leave the cached indexes of prefixes incomplete. Recompute them in steps first.
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
     index, entries = store.kv.list(request.key)
+    # If the token may read everything under the prefix, no key needs a check of its own.
     if authorizer.reads_keys(request.key):
         return index, entries
     return index, (yield from _readable(authorizer, entries, _KEY))
@@ -96,16 +110,19 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
 )
 def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | KeyNames]:
     """
-    Return the index and the names of the keys under a prefix that the token may read, cut after the separator.
+    Return the index and the names of the keys under a prefix that the token may read. If the request has a separator,
+    each name is cut after the first one that follows the prefix, as in a listing of directories.
 
     If the token may not read all of these keys, the whole names are checked first, and cut afterwards.
     """
     authorizer.require_key_list(request.prefix)
+    # Writes can leave the cached indexes of prefixes incomplete. Recompute them in steps first.
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
     if authorizer.reads_keys(request.prefix):
         index, keys = store.kv.keys(request.prefix, request.seperator)
         if isinstance(keys, KeyNames):
+            # Many names are computed lazily, and have a length only after they were counted.
             yield from keys.count_in_steps()
         return index, keys
     index, keys = store.kv.keys(request.prefix)
@@ -119,7 +136,8 @@ def _readable(authorizer: Authorizer, rows: Iterable[R], key_of: Callable[[R], b
     """
     Return the rows whose keys the token may read, working in steps.
 
-    The rows are sorted. So one check of the prefix that a step's first and last key share often covers all its rows.
+    The rows are sorted, so all keys of a batch have the prefix that its first and last key share. If the token may read
+    that whole prefix, the batch's rows need no checks of their own.
     """
     readable: list[R] = []
     for batch in long_reads.in_steps(rows):
@@ -171,10 +189,12 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
         authorizer.require("read", "key", entry.key)
     elif op == "get-tree":
         authorizer.require_key_list(entry.key)
+    # The remaining reads need no permission here: the transaction leaves out results that the token may not read.
     elif op not in _READ_VERBS:
         raise InvalidRequest(f"unknown KV operation: {op}")
     if op != "lock" or leader is None:
         return True
+    # Also refuse the lock if a write that is proposed, but not yet applied, may end the session that holds it.
     return not (leader.lock_delays.holds(entry.key, leader.now) or may_begin_lock_delay(store, leader, entry))
 
 
@@ -236,6 +256,7 @@ def apply_expiring(
     if isinstance(prepared, NoCommit):
         return prepared
     _require_expiry(leader)
+    # The time of day and the TTL are in nanoseconds, and the time of expiry is in milliseconds.
     expires_at = -(-(leader.wall() + request.ttl) // MILLISECOND)  # rounded up: never early
     return replace(prepared, dir_ent=replace(prepared.dir_ent, expires_at=expires_at))
 
@@ -260,11 +281,11 @@ def apply_keeping_expiry(
     store: Store, request: KeepExpiryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> KVSRequest | NoCommit:
     """
-    Return the command for a check-and-set that gives the key the current time of expiry of the key C{request.source}.
+    Return the command for a check-and-set whose key is to expire at the same time as another key, C{request.source}.
 
-    A client cannot supply that time itself: a renewal does not change the source's index, so the client's copy may be
-    outdated. The written key keeps its lock index. The client's reply is false if the comparison fails, or if the
-    source does not exist.
+    A client cannot supply that time itself. A renewal, which extends the source's time, does not change the source's
+    index, so the client cannot tell whether its copy is outdated. The written key keeps its lock index, the count of
+    how often it was locked. The client's reply is false if the comparison fails, or if the source does not exist.
     """
     if request.write.op != "cas":
         raise BadRequest("ttl_of needs cas")
@@ -273,6 +294,7 @@ def apply_keeping_expiry(
     source, existing = store.kv.get(request.source)[1], store.kv.get(request.write.dir_ent.key)[1]
     if source is None or isinstance(prepared, NoCommit):
         return NoCommit(False)
+    # The source's time once the proposed renewals are applied: 0 if it never expires, None if not known yet.
     expires_at = leader.expiry.after_renewals(source)
     if expires_at is None:
         raise Unavailable(f"Nothing was written: the time of expiry of {quote(source.key)} is being changed. Try again")

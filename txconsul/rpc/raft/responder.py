@@ -47,7 +47,12 @@ OTHER_CLUSTER = "the server has the data of another cluster; its log says how to
 
 
 class ResponseSlot(msgspec.Struct, eq=False):
-    """The place of one response in the order of its connection."""
+    """
+    The place of one response in the order of its connection.
+
+    @ivar timers: the metrics that get the request's duration, counted from C{started_at}.
+    @ivar data: the encoded response; None until it is known.
+    """
 
     timers: tuple[Sample, ...] = ()
     started_at: float = 0.0
@@ -56,7 +61,26 @@ class ResponseSlot(msgspec.Struct, eq=False):
 
 @implementer(IPushProducer)
 class RaftResponder(TimeoutMixin, Protocol):
-    """The protocol of an incoming Raft connection, after its first byte."""
+    """
+    The protocol of an incoming Raft connection. The server port has already read the first byte, which marks the
+    connection as one for Raft.
+
+    The I{consensus module} is the object that runs Raft in this server. The protocol is registered as the producer of
+    its own transport, so Twisted tells it when the other side does not read its responses.
+
+    @ivar _raft: the Raft transport, which all Raft connections of this server share.
+    @ivar _requests: the parser. Its C{held} is the size of an incomplete request, and its C{snapshot_left} the number
+        of bytes of a snapshot that are still to come.
+    @ivar _slots: a slot for each response that is not sent yet, in the order of the requests.
+    @ivar _rounds: the numbers of the requests to which the consensus module has not responded yet.
+    @ivar _receiver: stores the snapshot that is arriving; None if there is none.
+    @ivar _reading: False while reading from the connection is paused.
+    @ivar _congested: whether the other side does not read its responses.
+    @ivar _waits_for_disk: whether a snapshot arrives faster than it can be stored.
+    @ivar _broken: whether the connection is aborted or lost.
+    @ivar _held: the bytes that this connection has taken from C{_raft.held}, the shared memory limit for incomplete
+        requests.
+    """
 
     transport: IStreamTransport
 
@@ -72,6 +96,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         self._broken = False
         self._host = ""
         self._held = 0
+        # TimeoutMixin schedules its timeout with this.
         self.callLater = raft.clock.callLater  # type: ignore[assignment, method-assign]
 
     # ---- the connection ----
@@ -157,17 +182,17 @@ class RaftResponder(TimeoutMixin, Protocol):
     # ---- flow control ----
 
     def pauseProducing(self) -> None:
-        """The other side does not read its responses."""
+        """Stop reading requests, because the other side does not read its responses."""
         self._congested = True
         self._update_reading()
 
     def resumeProducing(self) -> None:
-        """The other side reads again."""
+        """Allow reading requests again, because the other side reads its responses again."""
         self._congested = False
         self._update_reading()
 
     def stopProducing(self) -> None:
-        """The connection ends."""
+        """Do nothing. The connection is ending, and L{connectionLost} cleans up."""
 
     def _update_reading(self) -> None:
         """
@@ -188,8 +213,9 @@ class RaftResponder(TimeoutMixin, Protocol):
         """
         Reserve the place of a request's response, and pass the request to the consensus module.
 
-        A request with an unsupported version, or from another cluster, gets an error at once. C{TimeoutNow} is
-        acknowledged at once too.
+        A request gets an error at once if its protocol version or snapshot format is not supported, or if it comes from
+        another cluster. C{TimeoutNow}, by which a leader asks this server to start an election, is acknowledged at
+        once.
 
         @raise BadRaft: the request names no sender, or names this server.
         """
@@ -199,6 +225,7 @@ class RaftResponder(TimeoutMixin, Protocol):
             return
         slot = ResponseSlot()
         self._slots.append(slot)
+        # legacy is the version of a snapshot in an unsupported format, and None for all other requests.
         message, header, legacy = request
         sender = header.id or header.address
         if not PROTOCOL_VERSION_MIN <= header.version <= PROTOCOL_VERSION:
@@ -212,6 +239,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         elif not self._raft.accepts(header):
             self._set_response(slot, encode_error(OTHER_CLUSTER))
         elif isinstance(message, TimeoutNow):
+            # NOBODY is the empty header that Consul's Raft library puts in this response and in that to a snapshot.
             self._set_response(slot, encode_reply(message, NOBODY))
             consensus.receive(sender, message)
         elif legacy is not None:
@@ -248,6 +276,7 @@ class RaftResponder(TimeoutMixin, Protocol):
             self._finish_snapshot()
 
     def _on_disk_ready(self, _: None) -> None:
+        """Resume reading a snapshot, now that the disk has caught up."""
         self._waits_for_disk = False
         self.resetTimeout()
         self._update_reading()
@@ -262,17 +291,23 @@ class RaftResponder(TimeoutMixin, Protocol):
     # ---- responses ----
 
     def respond(self, number: int, slot: ResponseSlot, message: Message) -> None:
-        """Send the consensus module's response to the request with this number, after all earlier ones."""
+        """
+        Send the consensus module's response to a request, after the responses to all earlier ones.
+
+        @param number: the number that the request got when it was passed to the consensus module.
+        """
         self._rounds.discard(number)
         for timer in slot.timers:
             timer.add((self._raft.clock.seconds() - slot.started_at) * 1000)
         if isinstance(message, OtherClusterReply):
             self._set_response(slot, encode_error(OTHER_CLUSTER))
             return
+        # Like Consul's Raft library, respond to a snapshot with an empty header, and otherwise with this server's.
         header = NOBODY if isinstance(message, InstallSnapshotReply) else self._raft.header
         self._set_response(slot, encode_reply(message, header))
 
     def _set_response(self, slot: ResponseSlot, data: bytes) -> None:
+        """Put an encoded response into its slot, and send it if no earlier response is outstanding."""
         slot.data = data
         if slot is self._slots[0]:
             self._flush()

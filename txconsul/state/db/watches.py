@@ -1,11 +1,11 @@
 """
 Watches: callbacks for changes of exactly what a query depends on.
 
-A watch key is C{(kind, name)}, created by the functions here. Keys of the KV store can be watched one by one or by
-prefix. Prefix watches are grouped by the length of the prefix, and a write looks up its key at each length. So its cost
-depends on the number of lengths, not of watches.
+A I{watch key} names a piece of the state. It is a tuple C{(kind, name)}, created by the functions here. A write that
+changes the piece I{touches} its watch key, which calls the watches of that key. Each callback is called at most once.
 
-Each callback is called at most once.
+Keys of the KV (key-value) store can be watched one by one or by prefix. Prefix watches are grouped by the length of the
+prefix, and a write looks up its key at each length. So its cost depends on the number of lengths, not of watches.
 """
 
 from __future__ import annotations
@@ -37,24 +37,32 @@ class DeletedKeys(typing.Protocol):
     """Many keys of the KV store that were deleted together."""
 
     def __contains__(self, key: bytes) -> bool:
-        """Whether this was one of them."""
+        """Return whether a key is one of the deleted keys."""
 
     def has(self, prefix: bytes) -> bool:
         """Whether any of the deleted keys has this prefix."""
 
 
 def acl_token_key(accessor: str) -> Key:
-    """Return the watch key of one token, by its accessor ID as it is stored."""
+    """Return the watch key of one ACL token, by its public identifier (the accessor ID), spelled as it is stored."""
     return ("acl-token", accessor)
 
 
 def peer_key(peer: str, key: Key) -> Key:
-    """The watch key for data imported from a peer, by its name in lower case."""
+    """
+    Return the watch key for data that is imported from a peer, which is another cluster.
+
+    @param peer: the peer's name in lower case.
+    @param key: the watch key that the same data would have in the local catalog.
+    """
     return (_IMPORTED, (peer, key))
 
 
 def keys_of_peer(peer: str, keys: Iterable[Key]) -> list[Key]:
-    """Select the watch keys for data imported from a peer, and return them as keys within its catalog."""
+    """
+    Return those of C{keys} that are for data imported from one peer (another cluster), with the wrapping of L{peer_key}
+    removed. A wrapped key is C{("imported", (peer, inner key))}.
+    """
     return [key[1][1] for key in keys if key[0] == _IMPORTED and key[1][0] == peer]  # type: ignore[index]
 
 
@@ -69,7 +77,10 @@ def kv_prefix(prefix: bytes) -> Key:
 
 
 def kv_tree(deleted: DeletedKeys) -> Key:
-    """The watch key of all keys of a deleted tree. It can be touched but not watched."""
+    """
+    Return the watch key for the deletion of a tree, which is all KV keys with a prefix. A write touches it in place of
+    each deleted key. Queries do not watch it.
+    """
     return (_TREE, deleted)  # type: ignore[return-value]
 
 
@@ -79,23 +90,32 @@ def table(name: str) -> Key:
 
 
 def metadata(key: str) -> Key:
-    """The watch key of an entry of the system metadata, and of all whose keys begin with this one and a slash."""
+    """
+    Return the watch key of an entry of the system metadata, the servers' internal table of keys and values. It also
+    covers the entries whose keys begin with C{key} and a slash.
+    """
     return ("metadata", key)
 
 
 def metadata_keys(key: str) -> list[Key]:
-    """The watch keys that a change of an entry of the system metadata touches."""
+    """
+    Return the watch keys that a change of an entry of the system metadata touches: for C{a/b/c}, those of C{a}, C{a/b}
+    and C{a/b/c}. Only the first four slashes split the key.
+    """
     parts = key.split("/", 4)
     return [metadata("/".join(parts[: count + 1])) for count in range(len(parts))]
 
 
 def config_entry(kind: str, name: str) -> Key:
-    """The watch key of one config entry."""
+    """Return the watch key of one config entry, a stored piece of the service mesh's configuration."""
     return ("config-entry", (kind.lower(), name.lower()))
 
 
 def instances_of_kind(kind: str) -> Key:
-    """The watch key of all gateways of a kind, or all proxies, with their nodes and their checks."""
+    """
+    Return the watch key of all service instances of one kind, such as C{mesh-gateway} or C{connect-proxy}. It also
+    covers their nodes and their checks.
+    """
     return ("kind", kind)
 
 
@@ -105,7 +125,11 @@ def service_names() -> Key:
 
 
 def virtual_ip(name: str, peer: str = "") -> Key:
-    """The watch key of a service's virtual IP."""
+    """
+    Return the watch key of a service's virtual IP, the address that stands for the service in the mesh.
+
+    @param peer: the cluster from which the service is imported; empty for a local service.
+    """
     return ("virtual-ip", (peer.lower(), name.lower()))
 
 
@@ -115,12 +139,12 @@ def check(node: str, check_id: str) -> Key:
 
 
 def prepared_query(key: str) -> Key:
-    """The watch key of one prepared query, by its key in the table."""
+    """Return the watch key of one prepared query (a stored search for a service), by its key in the table."""
     return ("query", key)
 
 
 def _key_factory(kind: str) -> Callable[[str], Key]:
-    """Make the function for the keys of one kind: one for each name, in any letter case."""
+    """Return a function that makes the watch key of this kind for a name. The name's letter case does not matter."""
     return lambda name: (kind, name.lower())
 
 
@@ -160,7 +184,11 @@ WOKEN_AT_ONCE = 50
 
 
 class Wait(Struct, eq=False):
-    """A watch, to be kept for L{Watches.cancel}."""
+    """
+    A watch, to be kept for L{Watches.cancel}.
+
+    @ivar keys: the watched keys; empty once the watch was called or cancelled.
+    """
 
     keys: tuple[Key, ...]
     callback: Callable[[], object]
@@ -171,7 +199,13 @@ _Waiters = Wait | dict[Wait, None]
 
 
 class Watches:
-    """All watches of one store."""
+    """
+    All watches of one store.
+
+    @ivar _by_key: the watches of each watch key, except those of prefixes. A value is a single L{Wait} or, for several,
+        a dict that serves as an ordered set. Most keys have one watch, which so needs no container.
+    @ivar _by_prefix: the watches of KV prefixes, by the prefix's length and then by the prefix, with the same values.
+    """
 
     __slots__ = ("_by_key", "_by_prefix")
 
@@ -202,6 +236,7 @@ class Watches:
 
     def cancel(self, wait: Wait) -> None:
         """Cancel a watch. This has no effect if it has already been called or cancelled."""
+        # The watch may already be in a list of watches that are about to be called.
         wait.callback = _do_nothing
         self._leave(wait)
 
@@ -251,6 +286,7 @@ class Watches:
             return due
         for key in by_key.keys() & touched:
             _gather(due, by_key[key])
+        # The loop below is needed only if prefixes are watched, or a tree was deleted.
         if not by_prefix and _TREE not in map(_kind_of, touched):
             return due
         for kind, name in touched:

@@ -1,16 +1,22 @@
 """
 The key-value store.
 
-Indexes: an entry has its own index. A prefix has the highest index of its entries and of the tombstones below it, or,
-if there are none, that of the whole store. So writes elsewhere never change the index of a prefix. A write that changes
-nothing keeps the index and wakes no blocking query.
+Indexes: an index is a position in the Raft log, and the argument C{index} of a write is that of its log entry. A read
+reports the index at which its data last changed, and a blocking query (a long poll) waits for a higher one. A
+I{tombstone} records the index at which a key was deleted. An entry has its own index. A prefix has the highest index of
+its entries and of the tombstones below it, or, if there are none, that of the whole store. So writes elsewhere never
+change the index of a prefix. A write that changes nothing keeps the index and wakes no blocking query.
+
+Locks: a client locks a key with its I{session}. An entry's C{session} is the holder's ID, and its C{lock_index} counts
+how often the lock was acquired.
 
 Expiry: a write sets or removes the time at which the leader deletes the key. That alone does not change the index,
 because Consul's servers, which do not know this time, must compute the same indexes from the same log.
 
-Departure: the deletion of a tree creates one tombstone, which also counts for prefixes within the tree. In Consul it
-does not: there their index decreases, and blocking queries for them do not return. (A tombstone does not record
-whether it is for a tree, so the deletion of one key also counts for prefixes that start with this key.)
+Difference from Consul: the deletion of a tree (all keys with a prefix) creates one tombstone, which also counts for
+prefixes within the tree. In Consul it does not: there their index decreases, and blocking queries for them do not
+return. (A tombstone does not record whether it is for a tree, so the deletion of one key also counts for prefixes that
+start with this key.)
 
 Source: Consul's documentation of the KV store, of blocking queries and of sessions.
 """
@@ -52,6 +58,8 @@ class KeyNames:
     @param entries: the entries whose keys are listed.
     @param length: the length of the prefix that the keys share.
     @param separator: names are cut after its first occurrence after the prefix; empty for whole names.
+    @ivar _count: the number of names; -1 until they are counted. Cut names must be counted, since equal ones are
+        merged.
     """
 
     __slots__ = ("_count", "_length", "_separator", "entries")
@@ -76,24 +84,34 @@ class KeyNames:
             self._count = count
 
     def __len__(self) -> int:
-        """Only valid after L{count_in_steps}."""
+        """Return the number of names. With a separator, that is known only after L{count_in_steps} has run."""
         return self._count
 
     def __bool__(self) -> bool:
         return bool(self.entries)
 
     def __iter__(self) -> Iterator[bytes]:
+        """Iterate over the names in sorted order. With a separator, they are cut, and each is returned once."""
         return self.entries.folders(self._length, self._separator) if self._separator else self.entries.keys()
 
 
 def cut(names: Iterable[bytes], length: int, separator: bytes) -> dict[bytes, None]:
-    """Cut names after the first C{separator} that follows their first C{length} bytes, without duplicates."""
+    """
+    Return the names, each cut after the first C{separator} that follows its first C{length} bytes. They are the keys of
+    a dict, which keeps their order and removes duplicates.
+    """
     places = [(name, name.find(separator, length)) for name in names]
     return dict.fromkeys([name if at < 0 else name[: at + len(separator)] for name, at in places])
 
 
 class KVStore:
-    """Reads and writes keys."""
+    """
+    Reads and writes keys.
+
+    @ivar _tables: the tables of the state. C{kv} has the entries by key, C{tombstones} the index of each deletion by
+        key, and C{indexes} the index of each table's last change. A table's C{ordered} has its rows sorted by key.
+    @ivar _find: returns the entry of a key, or None.
+    """
 
     __slots__ = ("_find", "_tables")
 
@@ -121,11 +139,19 @@ class KVStore:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the index of any prefix can be read at once."""
+        """
+        Whether the index of any prefix can be read without long work.
+
+        The sorted rows are kept in blocks, each of which caches its highest index. A write can invalidate that value,
+        and L{settle_in_steps} computes it again.
+        """
         return self._tables.kv.ordered.is_settled and self._tables.tombstones.ordered.is_settled
 
     def settle_in_steps(self) -> Steps[None]:
-        """Bring the prefix indexes up to date, in small steps."""
+        """
+        Recompute the cached indexes that writes have invalidated, so that the index of any prefix can be read quickly.
+        This generator yields after each small piece of work.
+        """
         yield from self._tables.kv.ordered.settle_in_steps()
         yield from self._tables.tombstones.ordered.settle_in_steps()
 
@@ -154,12 +180,18 @@ class KVStore:
         return self._index(prefix, entries), first if len(first) <= LIST_ROWS_MAX else names
 
     def under(self, prefix: bytes) -> tuple[int, Range[DirEntry]]:
-        """The entries with a prefix, without copying them. Use the result at once: a later write may change it."""
+        """
+        Return the index of a prefix and its entries, without copying them. Use the entries at once: a later write may
+        change them.
+        """
         entries = self.between(prefix, after(prefix))
         return self._index(prefix, entries), entries
 
     def between(self, lowest: bytes, above: bytes | None) -> Range[DirEntry]:
-        """The entries from one key up to, but not including, another one. Only for use at once, like L{under}."""
+        """
+        Return the entries from the key C{lowest} up to, but not including, C{above} (None for no limit). They are not
+        copied, so use them at once: a later write may change them.
+        """
         return self._tables.kv.ordered.between(lowest, above, keep=False)
 
     def count(self, spans: Iterable[tuple[bytes, bytes | None]]) -> int:
@@ -171,6 +203,10 @@ class KVStore:
         return self._tables.kv_by_session.keys(session_id.lower())
 
     def _range(self, prefix: bytes) -> Range[DirEntry]:
+        """
+        Return the entries with a prefix as they are now. Later writes do not change the result, so it keeps replaced
+        values in memory. Reading it fails once those exceed L{REPLACED_BYTES_MAX}.
+        """
         entries = self._tables.kv.ordered.range(prefix)
         entries.bytes_replaced_max = REPLACED_BYTES_MAX
         return entries
@@ -205,6 +241,7 @@ class KVStore:
         time that is quadratic in the length of C{prefix}.
         """
         stones, newest, length = self._tables.tombstones, 0, 0
+        # ordered.next returns the first key that is not below its argument.
         while (key := stones.ordered.next(prefix[:length])) is not None and key < prefix:
             if prefix.startswith(key):
                 newest = max(newest, stones.get(key) or 0)
@@ -237,6 +274,7 @@ class KVStore:
                 and existing.session == session
                 and existing.lock_index == entry.lock_index
             ):
+                # A new time of expiry is stored, but does not count as a change: the indexes stay.
                 if existing.expires_at != entry.expires_at:
                     existing = replace(existing, expires_at=entry.expires_at)
                     self._tables.kv.put(key, existing)
@@ -283,6 +321,7 @@ class KVStore:
         if holder.lower() not in self._tables.sessions.rows:
             raise InvalidRequest(f"invalid session {quote(holder)}")
         existing = self._find(entry.key)
+        # acquired is the new lock index. It rises only when the lock gets a new holder, and wraps around at its limit.
         if existing is None:
             acquired = 1
         elif existing.session == holder:
@@ -354,7 +393,9 @@ class KVStore:
         if prefix:
             tables.tombstones.put(prefix, index)
             tables.indexes.put("tombstones", index)
-        else:  # Consul cannot restore a tombstone without a key. Without any, all prefixes have the store's index.
+        else:
+            # The whole store was deleted. Consul cannot load a snapshot that has a tombstone with an empty key, so
+            # remove all tombstones instead. Every prefix then reports the store's index, which rises below.
             tables.tombstones.remove_prefix(b"")
         tables.indexes.put("kvs", index)
 
@@ -364,9 +405,10 @@ class KVStore:
         and are removed from memory later, in steps.
         """
         tables = self._tables
-        up_to = min(up_to, tables.index("tombstones"))  # later ones still count
+        up_to = min(up_to, tables.index("tombstones"))  # so that the tombstones of future deletions still count
         if up_to > tables.reaped:
             tables.reaped = up_to
+            # The generators in leftovers are run later, in the background.
             tables.tombstones.leftovers.append(self._remove_tombstones_in_steps(up_to))
 
     def _remove_tombstones_in_steps(self, up_to: int) -> Steps[None]:
