@@ -128,7 +128,8 @@ class Proposals:
         self._is_waiting, self._group_size = False, 0
         self._wait_alarm.cancel()
         if self._queued:
-            self._schedule_drain()  # a delayed call that another one makes runs in the next turn
+            # If a timer has ended the wait, the append runs in the reactor's next turn, after the sockets were polled.
+            self._schedule_drain()
 
     def append_if_due(self) -> None:
         """

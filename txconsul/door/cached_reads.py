@@ -300,7 +300,8 @@ class Views:
             index = view.index
         else:
             self._views.hits += 1
-            # The result's current index. Its sign only says for which tokens the result is cached.
+            # The method computes the result's current index from the state, or from a peer's imported services. It
+            # negates the index if only tokens with limited permissions should get a cached result, so drop the sign.
             index = abs(method.view_index(method.source(self._store, request), request))
         return _result_of(view, index, authorizer)
 

@@ -651,6 +651,7 @@ class RaftCore(Elections, Follower):
             leadership.snapshot_installed(progress, message.last_log_index)
             self._advance_commit(now)
         elif message.term == self.term:
-            # After a refusal, the next attempt uses a snapshot that includes an entry of this term.
+            # Note the refusal, if the follower still waits for a snapshot. The next attempt then uses a newer
+            # snapshot, which includes an entry of this term.
             progress.has_refused_snapshot = progress.mode is Mode.SNAPSHOT
             self.snapshot_failed(sender, now)

@@ -432,7 +432,8 @@ class SegmentLog:
         )
         self._parts, self._lengths, self._cut, self._reserved_count = [], [], None, 0
         self._flight = flight
-        # Only a new segment has a header. For a batch that may use the reserve, even a small segment will do.
+        # Without a header, append to the last segment. Otherwise create a segment. If the batch may use the reserve,
+        # it must be stored even on a nearly full disk, so its segment may be smaller than usual.
         work = self._write if not header else self._create_any_size if is_reserved else self._create
         self._worker.run(work, segment, header + data).addCallbacks(self._on_written, self._on_write_failed)
 
@@ -555,6 +556,7 @@ class SegmentLog:
         @param data: the segment's header and its first batch.
         """
         files, new = self._files, segment.path + NEW_SUFFIX
+        # If somebody has deleted the log's directory, make it again. If the new file is deleted, only this write fails.
         with DiskErrors(new), _refuse_if_deleted(new):
             make_missing(files, self._directory)
             descriptor = files.open(new, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
@@ -579,6 +581,7 @@ class SegmentLog:
         self._write_descriptor, self._zeros_end = descriptor, 0
         with suppress(OSError):  # the segment is durable without that file, and the next start writes it
             write_newest(files, self._directory, Newest(segment.sequence, files.size(descriptor)))
+        # With an open descriptor, the segment stays readable even if somebody deletes the data directory.
         files.keep_open(segment.path)
 
     def _write(self, segment: Segment, data: bytes) -> None:
