@@ -13,6 +13,7 @@ from tests.agent.configuring import ConfigurationTestCase
 from txconsul.configuration import ConfigurationError, agent_flags
 from txconsul.configuration.decode import decode
 from txconsul.configuration.merge import fold_single, leaves, merge, split_lists
+from txconsul.configuration.references import References
 from txconsul.configuration.schema import DEFAULTS, DEV, FIXED, FIXED_DEV
 from txconsul.configuration.sources import FILE_BYTES_MAX, collect
 
@@ -239,4 +240,4 @@ class OrderTests(ConfigurationTestCase):
         """Collecting the same sources again gives the same."""
         path = self.write("a.hcl", 'services { name = "a" }')
         flags = agent_flags([f"-config-file={path}", "-retry-join=a"])
-        self.assertEqual(collect(flags, {}), collect(flags, {}))
+        self.assertEqual(collect(flags, References(), {}), collect(flags, References(), {}))

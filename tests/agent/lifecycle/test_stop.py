@@ -110,7 +110,7 @@ class AutoConfigTests(DatacenterTestCase):
     def stop_while_writing(self, *, is_made):
         """The stop waits for the response of the servers to be stored: the intro token may expire."""
         disk = HeldWorker()
-        self.patch(auto_config, "FileWriter", lambda worker: FileWriter(disk))
+        self.patch(auto_config, "FileWriter", lambda worker, files: FileWriter(disk, files))
         self.create()
         self.start_servers()
         self.client.start()
