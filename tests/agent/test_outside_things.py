@@ -166,7 +166,7 @@ ELSEWHERE = {
         agent.joining.aws agent.joining.discovery agent.joining.k8s agent.joining.provider_plugins
         agent.aws_session agent.joining.kubeconfig
     """,
-    "process/test_own_process.py": "process",
+    "process/test_own_process.py": "process.own_process",
     "agent/snapshots/test_archive_verification.py": "agent.snapshots.archive_verification",
     "interop/clouds/bucket_cases.py": "agent.snapshots.bucket",
     "agent/damage/test_reactor_thread.py": "agent.server.stores agent.server.backends storage.segment_backend",
