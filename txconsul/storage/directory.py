@@ -246,7 +246,7 @@ class OpenDirectory(OwnDirectory):
     def __init__(self, path: str) -> None:
         """Open an existing directory. This may raise L{OSError}."""
         super().__init__(path)
-        self._descriptor = os.open(path, _DIRECTORY | os.O_CLOEXEC)
+        self._descriptor = super().open(path, _DIRECTORY)
         self._kept: dict[str, int] = {}
         self._lock = Lock()
         self._marking_copy = Lock()
@@ -254,9 +254,9 @@ class OpenDirectory(OwnDirectory):
     def release(self) -> None:
         """Close the directory and the kept files, when no thread uses them any more. A second call has no effect."""
         while self._kept:
-            os.close(self._kept.popitem()[1])
+            self.close(self._kept.popitem()[1])
         if self._descriptor >= 0:
-            os.close(self._descriptor)
+            self.close(self._descriptor)
             self._descriptor = -1
 
     def _is_in_place(self) -> bool:
@@ -340,7 +340,7 @@ class OpenDirectory(OwnDirectory):
         with self._lock:
             kept = self._kept.pop(path, None)
         if kept is not None:
-            os.close(kept)
+            self.close(kept)
         if name := self._moved(path):
             os.unlink(name, dir_fd=self._descriptor)
         else:
