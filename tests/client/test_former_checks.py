@@ -85,7 +85,7 @@ class SuccessorTests(SynchronousTestCase):
         self.assertEqual(self.checks(), {PROGRAM, *others})
 
     def test_oldPredecessor(self):
-        """The checks of 0.11.0 are told from those of others without a list."""
+        """The checks of 0.11.0 are distinguished from those of others without a list."""
         self.run_old_program(
             FAILING | {"Name": "Numbered", "Timeout": "1s"},
             FAILING | {"CheckID": "unnamed", "Timeout": "1s"},

@@ -84,7 +84,7 @@ class RaftRunner(ConsensusStatus):
     @ivar _backlog: on a follower, tracks for how long committed entries have waited to be applied.
     @ivar _transfer: hands the leadership to another server.
     @ivar _snapshot_transfer: sends and receives snapshots.
-    @ivar _observers: the parts of the server that are told about changes, such as a new leader.
+    @ivar _observers: the parts of the server that are notified of changes, such as a new leader.
     @ivar _measures: Raft's metrics.
     @ivar _caught_up: whether the commit index has reached the leader's at least once since the start.
     @ivar _starting: the Deferred that L{start} has returned.
@@ -519,7 +519,7 @@ class RaftRunner(ConsensusStatus):
             self._on_role_changed(raft.RoleChanged(Role.LEADER, self.core.term))
 
     def _on_leader_changed(self, output: raft.LeaderChanged) -> None:
-        """Tell the observers who leads, unless they have already been told of this leader and address."""
+        """Notify the observers of the leader, unless they already know this leader and address."""
         if (output.leader, output.address) != self._reported_leader:
             self._reported_leader = output.leader, output.address
             self._observers.notify(lambda observer: observer.leader_changed(output.leader, output.address))

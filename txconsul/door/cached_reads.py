@@ -446,7 +446,7 @@ def _result_of(view: View, index: int, authorizer: Authorizer) -> ReadResult | D
     @param index: the index to report if the view has its value already.
     @return: C{(index, value, view, whether the response says that ACLs have left out rows)}.
     """
-    # The anonymous token is never told that rows were left out.
+    # A response to the anonymous token never says that rows were left out.
     reports = authorizer.reports_filtered
     if view.waiters is None:
         return index, view.value, view, view.filtered and reports

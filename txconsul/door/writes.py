@@ -201,7 +201,7 @@ class _Write(msgspec.Struct, eq=False):
         if self.pending is not None:
             self.writes.server.leader.pending.remove(self.pending)
         # The followers' disks are full. The caller gets an error, but the command may still be committed later, and the
-        # method's undecided hook is told so.
+        # method's undecided hook is called.
         if self.method.undecided is not None and isinstance(error, NoSpaceAtOthers):
             self.method.undecided(self.command, self.writes.server.leader)
         if self.done is not None:

@@ -138,7 +138,7 @@ class HTTPConnection:
     @ivar _lingered: the number of bytes that were dropped while closing. If it is not 0, the client may still be
         sending.
     @ivar _yielded: whether the connection waits for a later turn to continue.
-    @ivar _reading: whether the transport reads from the client, and has not been told to pause.
+    @ivar _reading: whether the transport reads from the client, and is not paused.
     @ivar _serving: whether L{_serve} is running.
     @ivar _closing: whether the connection accepts no more requests.
     @ivar _ended: whether it also writes nothing more.

@@ -182,7 +182,7 @@ class SegmentLog:
         self._flight: _Flight | None = None
         self._broken: str | None = None
         self._closing: list[Deferred[None]] | None = None
-        self._released = False  # whether the files and the thread were told to close
+        self._released = False  # whether the files and the thread are closing or closed
         self._ended_already = False  # whether the thread has ended
         self._write_descriptor: int | None = None  # of the last segment; used only in the thread
         self._zeros_end = 0  # of the zeros written ahead in that segment; used only in the thread
@@ -556,7 +556,7 @@ class SegmentLog:
         @param data: the segment's header and its first batch.
         """
         files, new = self._files, segment.path + NEW_SUFFIX
-        # If somebody has deleted the log's directory, make it again. If the new file is deleted, only this write fails.
+        # If the log's directory was deleted, make it again. If the new file is deleted, only this write fails.
         with DiskErrors(new), _refuse_if_deleted(new):
             make_missing(files, self._directory)
             descriptor = files.open(new, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
@@ -581,7 +581,7 @@ class SegmentLog:
         self._write_descriptor, self._zeros_end = descriptor, 0
         with suppress(OSError):  # the segment is durable without that file, and the next start writes it
             write_newest(files, self._directory, Newest(segment.sequence, files.size(descriptor)))
-        # With an open descriptor, the segment stays readable even if somebody deletes the data directory.
+        # With an open descriptor, the segment stays readable even if the data directory is deleted.
         files.keep_open(segment.path)
 
     def _write(self, segment: Segment, data: bytes) -> None:

@@ -1,4 +1,4 @@
-"""A deleted token of C{acl.tokens.initial_management} returns, and the operator is told so."""
+"""A deleted token of C{acl.tokens.initial_management} returns, and the operator gets a warning."""
 
 from __future__ import annotations
 
