@@ -51,7 +51,7 @@ from benchmarks.production import (
     report,
     start_mesh,
 )
-from benchmarks.production_clients import Outages, fill_catalog
+from benchmarks.production_clients import Outages, fill_catalog, fill_check_histories
 from benchmarks.secured import Datacenter, SecuredAgent, empty_datacenter, wait_for
 
 #: With the default sizes, the caches would still fill in the last quarter, and the median of a data directory would
@@ -245,6 +245,8 @@ def main() -> int:
         backups = {"snapshot": {"interval": "3m"}, "aws_storage": programs.start_s3()}
         datacenter.start(servers=3, clients=2, snapshot_agent=backups, **SETTINGS)
         fill_catalog(datacenter.connect(datacenter.clients[0]), arguments.instances)
+        # At the clients' rate of changes, these would grow for more than ten hours, and hide a leak.
+        fill_check_histories(datacenter.connect(datacenter.servers[0]), arguments.instances)
         start_mesh(datacenter, cleanup)
         programs.start_services()
         transfer_leadership(datacenter, datacenter.servers[0])

@@ -22,6 +22,7 @@ from twisted.names import dns
 
 from benchmarks.agents import DNS_PORT
 from benchmarks.secured import READ_CATALOG, Connection, Datacenter, RequestFailed, SecuredAgent
+from txconsul.state.catalog.check_history import CHANGES_MAX
 
 DB_PORT, UPSTREAM_PORT = 8080, 9191
 #: Instances of each service, and of each node.
@@ -78,6 +79,16 @@ def fill_catalog(api: Connection, instances: int) -> None:
         service = {"ID": f"instance{instance}", "Service": f"service{instance % (instances // GROUP)}", "Port": 80}
         operations += [{"Service": {"Verb": "set", "Node": f"host{host}", "Service": service}}]
         operations += [_check(instance, "passing")]
+    _apply(api, operations)
+
+
+def fill_check_histories(api: Connection, instances: int) -> None:
+    """Change the checks of L{fill_catalog} until the servers' histories of them are full. They pass at the end."""
+    for remaining in reversed(range(CHANGES_MAX)):
+        _apply(api, [_check(instance, "warning" if remaining % 2 else "passing") for instance in range(instances)])
+
+
+def _apply(api: Connection, operations: list[dict[str, Any]]) -> None:
     for start in range(0, len(operations), 128):
         api.put("txn", operations[start : start + 128])
 
