@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -63,6 +64,15 @@ class FailoverTests(ClientTestCase):
         reads = [self.client.kv.get("colour") for _ in range(40)]
         self.cluster.advance(6)
         self.assertEqual([self.successResultOf(read) for read in reads], [None] * 40)
+
+    def test_staysAwayAfterOtherError(self) -> None:
+        """The client does not return to an agent that has a leader, but fails a write for a reason of its own."""
+        for agent, status in ((self.first, "critical"), (self.second, "passing")):
+            agent.ask("PUT", "/v1/agent/check/register", {"Name": "disk", "TTL": "1h", "Status": status})
+        create = partial(self.client.request, "PUT", "/v1/session/create", body=b'{"NodeChecks": ["disk"]}')
+        self.assertRaises(Refused, self.result, create())
+        self.cluster.advance(5)
+        self.assertEqual(self.result(create()).status, 200)
 
     def test_watch(self) -> None:
         """A watch leaves an agent that has silently gone within seconds."""
@@ -139,6 +149,14 @@ class ServerFailoverTests(ClientTestCase):
         self.cluster.advance(10)
         self.assertTrue(self.is_first_asked())
 
+    def test_returnsAfterFailedWrite(self) -> None:
+        """A server that failed a write for lack of a leader is asked first again when it has one."""
+        self.cluster.part([self.first.name], [server.name for server in self.others])
+        self.assertRaises(Refused, self.result, self.client.kv.put("colour", "blue"))
+        self.cluster.mend()
+        self.cluster.advance(30)
+        self.assertTrue(self.is_first_asked())
+
     def test_staysAwayWithoutLeader(self) -> None:
         """The client does not return to a server that is still cut off."""
         self.waiting()
@@ -208,6 +226,14 @@ class QueueTests(ClientTestCase):
         self.cluster.advance(6)
         self.assertNoResult(writes[-1])
         self.assertEqual([self.result(write) for write in writes], [True] * 80)
+
+    def test_queueOfRefusals(self) -> None:
+        """A write is still sent after it has waited longer than the timeout behind requests that the agent refuses."""
+        index = self.cluster["server1"].ask("GET", "/v1/kv/missing").headers["x-consul-index"]
+        reads = [self.client.request("GET", f"/v1/kv/missing?index={index}&wait=2s") for _ in range(64)]
+        for read in reads:
+            read.addErrback(lambda failure: failure.trap(Refused))
+        self.assertTrue(self.result(self.client.kv.put("colour", "blue")))
 
 
 class WatchTests(ClientTestCase):

@@ -7,11 +7,18 @@ from contextlib import suppress
 from txconsul.client.agents.connections import PROBE_SECONDS, AgentConnections, KnowsNoLeader
 from txconsul.client.errors import Refused, Unreachable
 from txconsul.client.runtime.tasks import Runtime, Task
+from txconsul.errors import LeaderNotTracked, LeadershipLost, NoLeader, NotReadyForConsistentReads
 
 #: Seconds after an error for lack of a leader in which the client returns to its agent, and those between the probes.
 RETURN_SECONDS, PAUSE_SECONDS = 60.0, 1.0
 #: A read that only a leader can respond to, and that needs no permission.
 _LEADER_PROBE = "/v1/session/info/00000000-0000-0000-0000-000000000000?consistent"
+#: Parts of the errors that an election causes. The probe cannot show that any other failure is over.
+_ELECTION_ERRORS = (
+    *(error.text for error in (NoLeader, LeadershipLost, LeaderNotTracked, NotReadyForConsistentReads)),
+    "node is not the leader",
+    "leadership transfer in progress",
+)
 
 
 class Failover:
@@ -36,7 +43,7 @@ class Failover:
         if number != self.current or len(self._agents) == 1:
             return
         self.current = (number + 1) % len(self._agents)
-        if isinstance(error, KnowsNoLeader) or (isinstance(error, Refused) and error.status == 500):
+        if isinstance(error, KnowsNoLeader) or any(text in str(error) for text in _ELECTION_ERRORS):
             self._return_until = self._runtime.seconds() + RETURN_SECONDS
             if self._returning is None or self._returning.is_done:
                 self._returning = self._runtime.spawn(self._return_to(number))

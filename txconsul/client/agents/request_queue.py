@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from txconsul.client.errors import Unreachable
+from txconsul.client.errors import Refused, Unreachable
 from txconsul.client.runtime.tasks import Function, Limit, Runtime, Scope
 from txconsul.net.http.response import Response
 
@@ -17,7 +17,8 @@ class RequestQueue:
     Sends requests in the order in which they came.
 
     The wait counts towards a request's timeout, but only since the last success of another request. So all requests
-    fail in time if the agent hangs, and a long queue that moves loses none.
+    fail in time if the agent hangs, and a long queue that moves loses none. A permanent refusal, such as status 403,
+    counts as a success, since it also shows that the agent works.
     """
 
     def __init__(self, runtime: Runtime, size: int, agents: int) -> None:
@@ -47,6 +48,10 @@ class RequestQueue:
             response = await send(seconds)
             self._succeeded_at = self._runtime.seconds()
             return response
+        except Refused as error:
+            if not error.is_temporary:
+                self._succeeded_at = self._runtime.seconds()
+            raise
         finally:
             self._limit.release()
 
