@@ -178,16 +178,20 @@ class OneServerTests(SynchronousTestCase):
 class UnknownExpiryTests(SynchronousTestCase):
     """C{kv export} at an agent that does not list expiry times."""
 
-    def export(self, status):
+    def export(self, status, text=""):
         answers = {
             "GET /v1/kv/?recurse=": answer("[]"),
-            "GET /v1/txconsul/kv?limit=1000&prefix=": answer(status=status),
+            "GET /v1/txconsul/kv?limit=1000&prefix=": answer(text, status=status),
         }
         return invoke("kv", "export", agent=FakeAgent(answers))
 
     def test_consul(self):
         """An agent of Consul causes no warning."""
         self.assertEqual(self.export(404).err, "")
+
+    def test_consulServers(self):
+        """Servers of Consul behind an agent of txconsul cause no warning."""
+        self.assertEqual(self.export(500, "The servers run Consul, which has no pages of keys").err, "")
 
     def test_error(self):
         """Another error causes a warning, and the export succeeds."""

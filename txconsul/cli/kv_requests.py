@@ -72,7 +72,7 @@ def first_expiring_key(client: APIClient, prefix: str) -> str | None:
         try:
             response = client.call("GET", "/v1/txconsul/kv", params)
         except StatusError as error:
-            if error.status == 404:
+            if error.status == 404 or "The servers run Consul" in str(error):
                 return None
             raise
         page: dict[str, Any] = response.fields()
