@@ -70,6 +70,13 @@ class RulesTests(MeshTestCase):
         sources = [{"Name": "web", "Permissions": [{"Action": "allow", "HTTP": http}]}]
         self.cluster.write(Kind="service-intentions", Name="db", Sources=sources, **fields or {})
 
+    def test_noDeprecatedField(self) -> None:
+        """The filters have no deprecated field, of which Envoy would warn for each service at each new listener."""
+        db, upstream = self.start()
+        envoy = db.start_envoy()
+        self.assertEventually(lambda: upstream.get("/").status, 200)
+        self.assertNotIn("deprecated option 'envoy.config.rbac", envoy.log)
+
     def test_statistics(self) -> None:
         """Allowed and denied requests are counted under the names that they have with rules in the listener."""
         db, upstream = self.start()

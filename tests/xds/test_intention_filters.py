@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.xds.envoy import Envoy, rule_names
 from tests.xds.rbac_evaluation import lets_in
 from tests.xds.reading import pieces
-from tests.xds.snapshots import LEAF, TRUST, known, proxy_of
+from tests.xds.snapshots import LEAF, ROOTS, TRUST, found, known, proxy_of
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.intentions import (
     IntentionHTTPPermission,
@@ -27,7 +27,7 @@ from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.peering import PeerTrust
 from txconsul.steps import finish
 from txconsul.xds.builders.endpoints import Instances
-from txconsul.xds.config_snapshot import OLD_CHAINS_MAX, ConfigSnapshot
+from txconsul.xds.config_snapshot import OLD_CHAINS_MAX, ConfigSnapshot, make_proxy
 from txconsul.xds.delta import Deltas, read_request
 from txconsul.xds.envoy_protobuf import FILTER, LISTENER
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
@@ -104,6 +104,14 @@ class ChainTests(SynchronousTestCase):
                 for config in configs
             )
         ]
+
+    def test_envoyVersions(self) -> None:
+        """Only an Envoy that is known to have the field C{sourced_metadata} gets it."""
+        old = sidecar().proxy
+        for version, expected in (("", False), ("1.32.9", False), ("1.36.0", True)):
+            proxy = make_proxy(old.service, ROOTS, old.options.mesh, "dc1", False, "", envoy_version=version)
+            self.configure(sidecar(proxy=proxy))
+            self.assertEqual(bool(found(self.envoy.has[LISTENER], "sourced_metadata")), expected, version)
 
     def test_onlyRulesChange(self) -> None:
         """A changed intention, a first permission, and their undo change no listener of a sidecar."""

@@ -17,12 +17,15 @@ from txconsul.xds.builders.intention_filters import add_later_denies, chains_by_
 from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_json import NOT_INSTALLED, EnvoyAPI
 from txconsul.xds.extensions.preparing import customized_options
+from txconsul.xds.extensions.versions import satisfies
 from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import ProxySettings, proxy_settings, unused_timeouts
 from txconsul.xds.proxy_options import ProxyOptions
 
 #: The most old filter chains of one service that get new rules. Any others keep theirs until they have drained.
 OLD_CHAINS_MAX = 64
+#: The versions of Envoy with which C{sourced_metadata} is tested. One that lacks it would reject the listener.
+_WITH_SOURCED_METADATA = ">= 1.36"
 
 
 class Proxy(Record, frozen=True):
@@ -80,6 +83,7 @@ def make_proxy(
         access_logs=usable_access_logs(service.proxy.access_logs)[0],
         envoy_api=envoy_api,
         dual_stack=dual_stack,
+        has_sourced_metadata=bool(envoy_version) and satisfies(envoy_version, _WITH_SOURCED_METADATA),
     )
     return Proxy(
         service=service,

@@ -21,6 +21,8 @@ class ProxyOptions(Record, frozen=True):
     @ivar long_idle_timeout: for all TCP connections, if it exceeds Envoy's default; in ns, 0 for no limit.
     @ivar access_logs: None if there are none.
     @ivar dual_stack: whether its agent is bound to an IPv6 address. Then the defaults are those of both families.
+    @ivar has_sourced_metadata: whether Envoy is known to have C{sourced_metadata} in its rules. Such an Envoy logs a
+        warning for each use of the older field C{metadata}.
     @ivar tracing: the user's C{Tracing} for HTTP listeners. C{ConfigSnapshot.configure} sets it, and C{extensions}.
     """
 
@@ -34,5 +36,6 @@ class ProxyOptions(Record, frozen=True):
     access_logs: AccessLogsConfig | None = None
     envoy_api: EnvoyAPI = NOT_INSTALLED
     dual_stack: bool = False
+    has_sourced_metadata: bool = False
     tracing: Message | None = None
     extensions: Extensions | None = None

@@ -23,12 +23,12 @@ from txconsul.xds.builders.ambiguous_certificates import ambiguity_filters
 from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, normalization_fields, tcp_proxy
 from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
 from txconsul.xds.builders.intention_filters import (
-    GUARD_PERMISSIONS,
     ChainFeatures,
     add_later_denies,
     add_rules,
     digest,
     intention_filters,
+    permissions_guard,
 )
 from txconsul.xds.builders.jwt_providers import JWTProviders, add_jwt_providers, jwt_filters
 from txconsul.xds.builders.path_normalization import mesh_normalization, normalizes_paths
@@ -127,7 +127,7 @@ def inbound_filter_chain(
     if is_http:
         features = _features(out, inbound, providers)
         add_rules(out, features, rules, has_permissions=inbound.has_permissions)
-        authorization = [*_forged_claims_filters(unusable), *jwt_filters(providers), *intention_filters(features)]
+        authorization = [*_forged_claims_filters(unusable), *jwt_filters(providers), *intention_filters(out, features)]
         filters = [_http_filter(out, inbound, authorization, stat_prefix, routes)]
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
@@ -212,7 +212,7 @@ def _http_filter(
     mesh = out.options.mesh.http or MeshHTTPConfig()
     forwards = inbound.protocol != "grpc" and not mesh.sanitize_x_forwarded_client_cert
     normalization = _normalization(out, inbound)
-    guard = [GUARD_PERMISSIONS] if normalizes_paths(normalization) else []
+    guard = [permissions_guard(out.options.has_sourced_metadata)] if normalizes_paths(normalization) else []
     filters = [*authorization, *guard, *inbound.rate_limit]
     if forwards and inbound.is_sidecar:
         filters.append(_identity_metadata_filter())

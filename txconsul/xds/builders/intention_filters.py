@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
+from functools import cache
 from typing import NamedTuple
 
 from txconsul.xds.builders.config_source import config_source
@@ -33,6 +34,8 @@ declare("""
 HttpFilter: 5 config_discovery ExtensionConfigSource
 ExtensionConfigSource: 1 config_source ConfigSource, 2 default_config Any, 4 type_urls *
 HttpRBAC: 2 shadow_rules Rules, 3 shadow_rules_stat_prefix
+Principal: 13 sourced_metadata SourcedMetadata
+SourcedMetadata: 1 metadata_matcher MetadataMatcher
 """)
 
 #: The name of the filter that refuses requests. It is also the namespace of the metadata.
@@ -44,23 +47,6 @@ _INTENTIONS, _LATER_DENIES = "intentions", "later_denies"
 _WITH_PERMISSIONS = {_INTENTIONS: "permissions", _LATER_DENIES: "later_permissions"}
 _ALLOW_ALL: Message = {"action": "DENY"}
 _DENY_ALL: Message = {"action": "ALLOW"}
-
-
-def _allowed_by(word: str) -> Message:
-    """Return the principal that matches if the shadow rules with this word have allowed the request."""
-    return metadata_condition(RBAC, [f"{word}_shadow_engine_result"], {"string_match": {"exact": "allowed"}})
-
-
-_ALLOWED = {
-    "and_ids": {"ids": [{"or_ids": {"ids": [*map(_allowed_by, words)]}} for words in _WITH_PERMISSIONS.items()]}
-}
-_ALLOWED_WITHOUT_PERMISSIONS = {"and_ids": {"ids": [*map(_allowed_by, _WITH_PERMISSIONS)]}}
-_POLICIES = {"consul-intentions": {"permissions": [{"any": True}], "principals": [_ALLOWED]}}
-_ENFORCE = prebuilt(
-    "HttpFilter", {"name": RBAC, "typed_config": typed("HttpRBAC", rules={"action": "ALLOW", "policies": _POLICIES})}
-)
-#: Denies paths that could evade permissions. Each chain with normalization has it, even before the first permission.
-GUARD_PERMISSIONS = prebuilt("HttpFilter", dot_segment_filter({"not_id": _ALLOWED_WITHOUT_PERMISSIONS}))
 #: A new listener waits for its resources without a time limit. If one is removed, its filter writes no result.
 _SOURCE = prebuilt(
     "ExtensionConfigSource",
@@ -118,10 +104,39 @@ def _features_in(name: str) -> ChainFeatures | None:
     return ChainFeatures(*parts) if is_ours else None
 
 
-def intention_filters(chain: ChainFeatures) -> list[Message]:
+def intention_filters(out: Output, chain: ChainFeatures) -> list[Message]:
     """Return the HTTP filters that apply intentions. L{add_rules} adds the resources that they name."""
     names = map(chain.resource_name, (_INTENTIONS, _LATER_DENIES))
-    return [*({"name": name, "config_discovery": _SOURCE} for name in names), _ENFORCE]
+    shadow_filters = [{"name": name, "config_discovery": _SOURCE} for name in names]
+    return [*shadow_filters, _enforcing_filter(out.options.has_sourced_metadata)]
+
+
+@cache
+def _enforcing_filter(has_sourced_metadata: bool) -> Message:
+    """Return the filter that denies a request unless both resources of its chain have allowed it."""
+    by_resource = [{"or_ids": {"ids": _allowed_by(words, has_sourced_metadata)}} for words in _WITH_PERMISSIONS.items()]
+    policy = {"permissions": [{"any": True}], "principals": [{"and_ids": {"ids": by_resource}}]}
+    rules = {"action": "ALLOW", "policies": {"consul-intentions": policy}}
+    return prebuilt("HttpFilter", {"name": RBAC, "typed_config": typed("HttpRBAC", rules=rules)})
+
+
+@cache
+def permissions_guard(has_sourced_metadata: bool) -> Message:
+    """
+    Return the filter that denies paths which could evade permissions. Each chain with normalization has it, even before
+    the first permission.
+    """
+    without_permissions = {"and_ids": {"ids": _allowed_by(_WITH_PERMISSIONS, has_sourced_metadata)}}
+    return prebuilt("HttpFilter", dot_segment_filter({"not_id": without_permissions}))
+
+
+def _allowed_by(words: Iterable[str], has_sourced_metadata: bool) -> list[Message]:
+    """Return a principal for each word, which matches if the shadow rules with that word have allowed the request."""
+    allowed = {"string_match": {"exact": "allowed"}}
+    principals = [metadata_condition(RBAC, [f"{word}_shadow_engine_result"], allowed) for word in words]
+    if has_sourced_metadata:
+        return [{"sourced_metadata": {"metadata_matcher": principal["metadata"]}} for principal in principals]
+    return principals
 
 
 def start_of_filter(filters: list[Message], position: int) -> int:
