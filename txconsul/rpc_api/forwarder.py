@@ -256,9 +256,13 @@ class Forwarder:
         """
         Return whether a request should wait for another datacenter whose servers are all suspected to be down.
 
-        It does not wait if there is another way: a client agent can use a server that reaches the datacenter, and the
-        lookup of a token can use the cached token, by C{down_policy}. The lookup of the anonymous token does not wait
-        either, because C{/readyz} of client agents needs it.
+        It waits while one of those servers may only be slow (C{is_awaited}). But it fails at once if:
+
+          - this agent is stopping;
+          - another agent sent it, and can repeat it at a local server that still reaches the datacenter. C{cut_off}
+            has the datacenters that such a server reaches and this one does not;
+          - it looks up a token that is cached here, since the setting C{acl.down_policy} can allow using that copy;
+          - it looks up the anonymous token, since waiting would delay C{/readyz} of client agents.
         """
         if self.is_stopping or (isinstance(context, FromAgent) and request.datacenter in self._router.cut_off):
             return False
@@ -512,10 +516,15 @@ class Forwarder:
         return failure
 
     def _skip(self, server: RoutableServer, error: Exception) -> None:
-        """Prefer the other servers to one whose call has failed."""
+        """
+        Prefer the other servers to one whose call has failed.
+
+        A client agent logs that, unless it is stopping, already suspects that server, or knows no other.
+        """
         router = self._router
         router.failed(server)
-        if not (router.own or self.is_stopping or router.is_suspected(server)) and len(router.locals()) > 1:
+        is_server = bool(router.own)
+        if not (is_server or self.is_stopping or router.is_suspected(server)) and len(router.locals()) > 1:
             self._log.info(
                 server.name,
                 "A call has failed, so the next ones go to another server: server={server.name} error={error}",

@@ -88,8 +88,6 @@ class HealthStreams(Service):
 
         @param forwarder: gets the requests that no subscription serves.
         @param importer: the thread that imports the modules for gRPC, at the first subscription.
-
-        @param importer: imports the modules for gRPC, at the first subscription.
         """
         self._budget = budget
         self._configuration = configuration
@@ -109,7 +107,7 @@ class HealthStreams(Service):
         self._watches = ExpectedWatches(clock, budget)
         self._release_alarm = Alarm(clock, self._release)
         self._released: dict[Subscription, None] = {}
-        self._alarm = Alarm(clock, self._close_idle)
+        self._close_idle_alarm = Alarm(clock, self._close_idle)
         self._searched_at = 0.0
         self._shared = Shared(
             clock=clock,
@@ -165,7 +163,7 @@ class HealthStreams(Service):
         self._is_stopped = True
         for subscription in self._subscriptions.values():
             subscription.close()
-        self._alarm.cancel()
+        self._close_idle_alarm.cancel()
         self._release_alarm.cancel()
         self._watches.stop()
         if self._connections is not None:
@@ -194,16 +192,18 @@ class HealthStreams(Service):
         subscription = self._subscriptions.get(key)
         if subscription is None:
             if self._is_stopped or self._is_full or self._clock.seconds() < self._paused_until:
-                self._search_soon()
+                self._close_idle_soon()
                 return None
             if not self._subscriptions:
-                self._alarm.start(IDLE_SECONDS)
+                self._close_idle_alarm.start(IDLE_SECONDS)
+            # put() may evict unused subscriptions. No request waits on this one yet, so _newest protects it.
             subscription = self._newest = Subscription(self._shared, key)
             self._subscriptions.put(
                 key, subscription, SUBSCRIPTION_BYTES + 2 * (len(token) + len(request.service_name))
             )
             self._newest = None
-            self._on_idle(subscription)  # the request may still be refused
+            # If the request is refused, it never waits here, and the cache must be able to evict the subscription.
+            self._on_idle(subscription)
         else:
             self._subscriptions.hits += 1
             self._subscriptions.touch(key)
@@ -213,7 +213,7 @@ class HealthStreams(Service):
             self._is_importing = True
             importing = self._importer.run(import_module, "txconsul.agent.streaming.connections")
             importing.addCallback(self._on_imported).addErrback(self._on_import_failed)
-        return self._subscriptions.get(key)
+        return self._subscriptions.get(key)  # None if it was closed meanwhile
 
     def _on_imported(self, _: object) -> None:
         """Create the gRPC connections now that their module is imported, and connect the subscriptions that wait."""
@@ -267,9 +267,9 @@ class HealthStreams(Service):
         self._shared.slices.run(steps())
         self._budget.trim()
 
-    def _search_soon(self) -> None:
+    def _close_idle_soon(self) -> None:
         if not self._is_stopped:
-            self._alarm.set(self._searched_at + SEARCH_SECONDS)
+            self._close_idle_alarm.set(self._searched_at + SEARCH_SECONDS)
 
     def _close_idle(self) -> None:
         """
@@ -286,5 +286,5 @@ class HealthStreams(Service):
                     yield
 
         if self._subscriptions:
-            self._alarm.start(IDLE_SECONDS)
+            self._close_idle_alarm.start(IDLE_SECONDS)
         self._shared.slices.run(steps())
