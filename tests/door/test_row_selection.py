@@ -1,9 +1,11 @@
 """Which rows a read selects and in which order, and which tokens share its result."""
 
+from itertools import product
 from math import inf
 from types import SimpleNamespace
 
 from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.door import long_reads
@@ -106,6 +108,27 @@ class StepTests(EndpointTestCase):
                 service = NodeService(id=str(number), service="s")
                 self.served.write(Command.REGISTER, RegisterRequest(node="n", address="a", service=service))
             self.assertEqual(bool([*long_reads.by_id(self.store.catalog.services_on("n")[1][1])]), count > 2)
+
+
+class ManyNamesTests(SynchronousTestCase):
+    """The permissions for many names at once, which their common prefix may decide."""
+
+    def test_as_each_name(self):
+        """The unreadable names are those that are denied one by one, for rules above, at and below that prefix."""
+        targets = ("node_prefix:%s:w", "node_prefix:%s:web", "node_prefix:%s:web1", "node:%s:web", "node:%s:web7")
+        choices = [("", target % "read", target % "deny") for target in targets]
+        lists = [
+            {"web", other, *[f"web{n}" for n in range(count)]} for count in (9, 99) for other in ("web0", "a", "z")
+        ]
+        for default, *rules in product((False, True), *choices):
+            token = permitted(" ".join(rules), default)
+            for names in lists:
+                denied = {name for name in names if not token.may("read", "node", name)}
+                self.assertEqual(token.unreadable("node", names), denied, (default, rules))
+
+    def test_none(self):
+        """An empty set has no unreadable name."""
+        self.assertEqual(permitted().unreadable("node", set()), set())
 
 
 class SharingTests(EndpointTestCase):

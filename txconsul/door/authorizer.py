@@ -11,6 +11,7 @@ import typing
 from collections.abc import Callable
 from functools import cache, partial
 from itertools import filterfalse
+from os.path import commonprefix
 from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
@@ -25,6 +26,9 @@ from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 _WRITE_PREFIX = "write-prefix"
 #: With more rules for keys, a search through the rules takes longer than the checks of the keys of one step.
 _KEY_RULES_MAX = 300
+#: With at least so many names and at most so many rules, a test of their common prefix is quicker than one of each.
+_MANY_NAMES = 50
+_FEW_RULES = 30
 
 R = TypeVar("R")
 
@@ -170,9 +174,17 @@ class TokenAuthorizer(Authorizer):
             raise self.refusal(verb, resource, name)
 
     def unreadable(self, resource: str, names: set[str]) -> set[str]:
-        if resource in self.decision.readable_types:
+        decision = self.decision
+        if resource in decision.readable_types:
             return set()
-        return {*filterfalse(partial(self.decision.may, "read", resource), names)}
+        # Neighbours in a sorted list often share a prefix that decides for all of them. Testing it visits each rule.
+        if len(names) >= _MANY_NAMES and sum(map(len, decision.names_with_rules(resource))) <= _FEW_RULES:
+            prefix = commonprefix([min(names), max(names)])  # noqa: RUF071
+            if decision.may_every("read", resource, prefix):
+                return set()
+            if not decision.may_some("read", resource, prefix):
+                return names
+        return {*filterfalse(partial(decision.may, "read", resource), names)}
 
     def reads_keys(self, prefix: bytes) -> bool:
         if self.reads_every("key"):

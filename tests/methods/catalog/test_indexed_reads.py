@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from types import GeneratorType
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -27,6 +28,7 @@ RULES = [
     _ALL + 'node "N0" { policy = "deny" }',
     _ALL + 'service "s0" { policy = "deny" }',
 ]
+LIST = "Catalog.ListServices"
 FILTERS = {
     "Catalog.ListNodes": ["Node == N1", "Node == n1", "Node == N0", "Meta.rack == r1 and Meta.side == odd"],
     "Catalog.ListServices": ["Node == N1", "NodeMeta.rack == r1", "ServiceName == s1", "ServiceName == S1"],
@@ -127,6 +129,46 @@ class IndexedReadTests(SynchronousTestCase):
         store = catalog(0)
         self.assertIs(store.of_peer_for_reading("east"), store.of_peer_for_reading("west"))
         self.assertEqual(store.tables.imported, {})
+
+
+class HiddenNodeTests(SynchronousTestCase):
+    """The list of services for a token that may not read every node."""
+
+    def test_as_scan(self):
+        """Whichever nodes are hidden, the list and its order are those of a filter that selects every instance."""
+        it = Driven()
+        nodes = {"A": ("web", "db"), "b": ("web", "Web"), "C": ("web", "mail"), "empty": ()}
+        for node, names in nodes.items():
+            it.register(node)
+            for at, name in enumerate(names):
+                it.register(node, service=NodeService(id=f"s{at}", service=name, tags=None if at else (node, "all")))
+        denials = [*[f'node "{node}" {{ policy = "deny" }}' for node in (*nodes, "a")], 'service "db" {policy="deny"}']
+        for chosen in product(*[("", denial) for denial in denials]):
+            authorizer, results = token(_ALL + " ".join(chosen)), []
+            for request in (DCSpecificRequest(), with_filter(LIST, "ServicePort == 0")):
+                _, rows, is_filtered = read(it.store, LIST, request, authorizer)
+                results.append(([*rows.items()], is_filtered))
+            self.assertEqual(*results, chosen)
+
+    def test_with_metadata(self):
+        """A hidden node adds no tag to the services of the nodes with its metadata."""
+        request = DCSpecificRequest(node_meta_filters={"rack": "r0"})
+        self.assertEqual(read(catalog(4), LIST, request, token(RULES[2]))[1], {"s0": ["t3"]})
+
+    def test_registration_between_steps(self):
+        """The service of a hidden node is not shown, after whichever step of the read it is registered."""
+        for steps in range(10):
+            it = Driven()
+            for node in ("seen", "hidden1"):
+                it.register(node, service=NodeService(id="web", service="web"))
+            authorizer = token(_ALL + 'node_prefix "hidden" { policy = "deny" }')
+            reading = METHODS[LIST].function(it.store, DCSpecificRequest(), authorizer)
+            with self.assertRaises(StopIteration) as ended:
+                for step in range(100):
+                    if step == steps:
+                        it.register("hidden2", service=NodeService(id="secret", service="secret"))
+                    next(reading)
+            self.assertEqual(ended.exception.value[1], {"web": []}, steps)
 
 
 class MeshGatewayTests(SynchronousTestCase):

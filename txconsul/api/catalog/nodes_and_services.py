@@ -95,6 +95,8 @@ def _render_services(api: API, call: RouteCall, result: ReadResponse[dict[str, l
 def _services_json(services: dict[str, list[str]]) -> PlainMap:
     """Sort the services by name. Consul's servers send them in any order."""
     names = sorted(services)
+    if names == [*services]:
+        return PlainMap(services)
     return PlainMap(zip(names, map(services.__getitem__, names), strict=True))
 
 

@@ -9,6 +9,7 @@ Source: Consul's documentation of the catalog and health HTTP APIs.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from txconsul.caching.entry import CachedType
@@ -33,6 +34,7 @@ from txconsul.records.health import ANY, CRITICAL, PASSING, HealthCheck
 from txconsul.state.db import watches
 from txconsul.state.db.uuid_keys import digits_of_id
 from txconsul.state.db.watches import Key, table
+from txconsul.state.schema import service_tags
 from txconsul.state.schema.gateway_kinds import API, INGRESS, ROUTE_KINDS
 from txconsul.steps import Steps
 
@@ -205,19 +207,53 @@ def _has_meta(meta: dict[str, str] | None, node_meta: dict[str, str]) -> bool:
 def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[dict[str, list[str]]]:
     """The names of all services, with the tags of all instances; with a filter, of the instances that it selects."""
     row_filter = long_reads.filter_of(request, ServiceNode)
-    if row_filter is not None or not authorizer.reads_every("node"):
-        index = _services_index(store, request)
+    index, node_meta = _services_index(store, request), request.node_meta_filters
+    reads_nodes = authorizer.reads_every("node")
+    if row_filter is not None or (node_meta and not reads_nodes):
         return index, (yield from _filter_services(store, request, authorizer, row_filter))
-    if node_meta := request.node_meta_filters:
+    if node_meta:
         rows = _services_of_nodes(store, node_meta)
     else:
         yield from store.catalog.prepare_services()
-        _, rows = store.catalog.services()
-    index = _services_index(store, request)
-    if authorizer.reads_every("service"):
-        return index, rows
-    names = yield from long_reads.filter_readable(authorizer, [*rows], acl_filters.service_name)
-    return index, {name: rows[name] for name in names}
+        index, rows = store.catalog.services()
+        if not reads_nodes:
+            yield from _leave_out_hidden_nodes(store, authorizer, rows)
+    if not authorizer.reads_every("service"):
+        for names in long_reads.in_steps([*rows]):
+            for name in authorizer.unreadable("service", {*names}):
+                authorizer.filtered = True
+                del rows[name]
+            yield
+    return index, rows
+
+
+def _leave_out_hidden_nodes(store: Store, authorizer: Authorizer, rows: dict[str, list[str]]) -> Steps[None]:
+    """
+    Remove from the list of services the names and tags that exist only on nodes which the token may not read.
+
+    Watches repeat this read after each change of the catalog. So the tags are collected again only for the services
+    that have an instance on such a node.
+
+    @param rows: the list of all services. It must be from this step, so that it matches the nodes and instances.
+    """
+    all_nodes, instances = store.catalog.node_rows(), store.catalog.nodes_and_tags()
+    hidden: set[str] = set()
+    for batch in long_reads.in_steps(all_nodes):
+        hidden.update(map(str.lower, authorizer.unreadable("node", {node.node for node in batch})))
+        yield
+    examined = 0
+    for name, (nodes, tags) in instances.items():
+        if not hidden.isdisjoint(nodes):
+            authorizer.filtered = True
+            if readable := [tags[at] for at, node in enumerate(nodes) if node not in hidden]:
+                # Most instances have equal tags, so equal tuples are left out first.
+                rows[name] = [*dict.fromkeys(chain.from_iterable(dict.fromkeys(readable)))]
+            else:
+                del rows[name]
+        examined += len(nodes)
+        if examined >= service_tags.STEP_ROWS:
+            examined = 0
+            yield
 
 
 def _filter_services(

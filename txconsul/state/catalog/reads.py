@@ -28,6 +28,7 @@ from txconsul.state.db.sorted_rows import Range
 from txconsul.state.db.uuid_keys import digits_of_id
 from txconsul.state.schema.gateway_kinds import ROUTE_KINDS
 from txconsul.state.schema.names import PEER
+from txconsul.state.schema.service_tags import NodesAndTags
 from txconsul.state.schema.tables import Pair, Tables
 
 #: A service instance, after its node.
@@ -125,6 +126,10 @@ class Catalog:
     def services(self) -> tuple[int, dict[str, list[str]]]:
         """@return: C{(index, {name: tags})}: all services with all tags of their instances."""
         return self.services_index(), self._tables.service_tags.all()
+
+    def nodes_and_tags(self) -> dict[str, NodesAndTags]:
+        """Return the nodes and the tags of the instances of each service in L{services}."""
+        return self._tables.service_tags.nodes_and_tags()
 
     def kind_index(self, kind: str) -> int:
         """Return the index of L{instances_of_kind}. An instance that changes its kind raises only indexes of names."""

@@ -14,6 +14,8 @@ from txconsul.state.schema.catalog_order import ServicesFollower
 from txconsul.steps import Steps, finish
 
 Pair = tuple[str, str]
+#: The instances of one service as two parallel tuples: the names of their nodes in lower case, and their tags.
+NodesAndTags = tuple[tuple[str, ...], tuple[tuple[str, ...], ...]]
 
 #: Instances whose tags are read in one step: a few hundred microseconds of work.
 STEP_ROWS = 1000
@@ -22,11 +24,12 @@ STEP_ROWS = 1000
 class ServiceTags:
     """Follows the table of services."""
 
-    __slots__ = ("_changed", "_instances", "_names", "_services", "_spellings", "_tags_by_name")
+    __slots__ = ("_changed", "_instances", "_names", "_nodes_and_tags", "_services", "_spellings", "_tags_by_name")
 
     def __init__(self, services: ServicesFollower) -> None:
         self._services = services
         self._tags_by_name: dict[str, list[str]] = {}
+        self._nodes_and_tags: dict[str, NodesAndTags] = {}
         #: The names, sorted.
         self._names: list[str] = []
         #: Name in lower case -> the spellings of its instances.
@@ -61,6 +64,12 @@ class ServiceTags:
             self._renew(name)
         return dict(zip(self._names, map(self._tags_by_name.__getitem__, self._names), strict=True))
 
+    def nodes_and_tags(self) -> dict[str, NodesAndTags]:
+        """Return the nodes and tags of each service's instances. Later changes do not alter the result."""
+        for name in [*self._changed]:
+            self._renew(name)
+        return self._nodes_and_tags.copy()
+
     def _renew(self, name: str) -> None:
         finish(self._renew_in_steps(name))
 
@@ -73,24 +82,30 @@ class ServiceTags:
         if mark is None:
             return
         tags: dict[str, dict[str, None]] = {}
-        for place, (_, service) in enumerate(self._services.of_name(name), 1):
-            service_tags = tags.get(service.service)
-            if service_tags is None:
-                service_tags = tags[service.service] = {}
+        instances: dict[str, tuple[list[str], list[tuple[str, ...]]]] = {}
+        for place, (key, service) in enumerate(self._services.of_name(name), 1):
+            spelling = service.service
+            if spelling not in tags:
+                tags[spelling], instances[spelling] = {}, ([], [])
+            nodes, tags_of_each = instances[spelling]
+            nodes.append(key[0])
+            tags_of_each.append(service.tags or ())
             if service.tags:
-                service_tags.update(dict.fromkeys(service.tags))
+                tags[spelling].update(dict.fromkeys(service.tags))
             if place % STEP_ROWS == 0:
                 yield
                 if self._changed.get(name) is not mark:
                     return
         self._set(name, tags)
+        for spelling, (nodes, tags_of_each) in instances.items():
+            self._nodes_and_tags[spelling] = tuple(nodes), tuple(tags_of_each)
 
     def _set(self, name: str, tags: dict[str, dict[str, None]]) -> None:
         """Store the tags of each spelling of a name that has changed."""
         del self._changed[name]
         before, tags_by_name = self._spellings.pop(name, []), self._tags_by_name
         for spelling in before:
-            del tags_by_name[spelling]
+            del tags_by_name[spelling], self._nodes_and_tags[spelling]
         if tags:
             self._spellings[name] = list(tags)
             tags_by_name.update((spelling, list(service_tags)) for spelling, service_tags in tags.items())
