@@ -133,6 +133,11 @@ class MessageTests(SynchronousTestCase):
             "ignored: update\nDid you mean:\n    txconsul maint -enable -reason 'kernel update'\n", outcome.err
         )
 
+    def test_negativeLifetime(self):
+        """A negative lifetime of tokens is refused."""
+        for line in ("token create -policy-name=a -expires-ttl", "auth-method create -type=jwt -name=a -max-token-ttl"):
+            self.assertIn("must not be negative", run(f"acl {line}=-1h")[0].err)
+
     def test_valueLikeFlag(self):
         """A value may start with a dash. Only the name of a flag gets a warning, and not behind two dashes."""
         for line, warns in {"a -5": False, "a -token=x": True, "-- a -token=x": False}.items():
@@ -183,6 +188,11 @@ class MaintenanceTests(SynchronousTestCase):
         for line in ("-enable now", "-enable -reason upgrade web", "-service=web-1 -enable web"):
             outcome, is_switched = self.maint(line)
             self.assertTrue(is_switched and outcome.err.startswith("Warning: extra words"), line)
+
+    def test_withoutFlag(self):
+        """A service's name without any flag switches nothing."""
+        outcome, is_switched = self.maint("web")
+        self.assertTrue(not is_switched and outcome.err.startswith("Warning: extra words"))
 
     def test_failedLookup(self):
         """If the services cannot be read, the word gets only a warning."""

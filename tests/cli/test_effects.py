@@ -175,6 +175,27 @@ class OneServerTests(SynchronousTestCase):
         self.assertIn("txconsul config write", advice())
 
 
+class TokenPrefixTests(SynchronousTestCase):
+    """C{acl token delete} with the start of an ID."""
+
+    def methods(self, ids, *flags):
+        """Return the methods of the requests, if only the agent's datacenter has tokens."""
+        listed = json.dumps([{"AccessorID": id} for id in ids])
+        bodies = {"": listed, "?dc=": listed, "?dc=dc2": "[]"}
+        agent = FakeAgent({f"GET /v1/acl/tokens{query}": answer(body) for query, body in bodies.items()})
+        invoke("acl", "token", "delete", "-accessor-id=ab", *flags, agent=agent)
+        return [request.method for request in agent.requests]
+
+    def test_notUnique(self):
+        """A token of the agent's datacenter is deleted only if exactly one matches."""
+        for ids in ([], ["ab1"], ["ab1", "ab2"]):
+            self.assertEqual("DELETE" in self.methods(ids, "-datacenter=dc2"), len(ids) == 1, ids)
+
+    def test_withoutDatacenter(self):
+        """Without C{-datacenter}, there is no second search."""
+        self.assertEqual(self.methods([]), ["GET"])
+
+
 class UnknownExpiryTests(SynchronousTestCase):
     """C{kv export} at an agent that does not list expiry times."""
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from types import SimpleNamespace
+
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -137,3 +140,65 @@ class SuccessorTests(SynchronousTestCase):
         self.run_program(FAILING, id='a "b"')
         self.run_program(id='a "b"')
         self.assertEqual(self.checks(), {PROGRAM, f"{PROGRAM}:2", 'service:a "b"'})
+
+
+class RequestTests(SynchronousTestCase):
+    """
+    The test acts as an agent that ignores filters. The predecessor has left the check C{old}.
+
+    @ivar refusals: the statuses of the requests that fail, by the last part of their paths.
+    @ivar notes: those of the program's check in the last registration.
+    """
+
+    def setUp(self):
+        self.checks = {id: {"CheckID": id, "ServiceID": "web", "Interval": ""} for id in (PROGRAM, "old")}
+        self.checks[PROGRAM]["Name"] = former_checks.PROGRAM_CHECK
+        self.refusals, self.removed, self.notes = {}, [], ""
+
+    async def request_for_registration(self, method, path, body=b"", **options):
+        name = path.rpartition("/")[2]
+        if name in self.refusals:
+            raise Refused(self.refusals[name], "refused")
+        if name == "register":
+            self.notes = json.loads(body)["Check"]["Notes"]
+        elif method == "PUT":
+            self.removed.append(name)
+        return SimpleNamespace(json=lambda: self.checks)
+
+    def register(self, *checks):
+        return former_checks.register(self, {"ID": "web", "Checks": checks}, {"CheckID": PROGRAM})
+
+    def test_ownCheck(self):
+        """The program's TTL check is not removed, not even for a moment."""
+        self.successResultOf(self.register())
+        self.assertEqual(self.removed, ["old"])
+
+    def test_otherInstance(self):
+        """A check of another instance is not removed."""
+        self.checks["old"]["ServiceID"] = "db"
+        self.successResultOf(self.register())
+        self.assertEqual(self.removed, [])
+
+    def test_nullID(self):
+        """A check whose ID is null is listed under the ID that the agent gives it."""
+        self.successResultOf(self.register({"CheckID": None}))
+        self.assertIn(f'["{PROGRAM}:2"]', self.notes)
+
+    def test_hiddenChecks(self):
+        """The instance is registered although the client may not read the checks."""
+        self.refusals["checks"] = 403
+        self.successResultOf(self.register())
+        self.assertIn("[]", self.notes)
+
+    def test_refusedRemoval(self):
+        """A check that may not be removed stays listed for the next successor."""
+        self.refusals["old"] = 403
+        with self.assertLogs("txconsul.client", "WARNING"):
+            self.successResultOf(self.register())
+        self.assertIn('["old"]', self.notes)
+
+    def test_outage(self):
+        """A temporary failure of the read or of a removal fails the registration, so that it is repeated."""
+        for name in ("checks", "old"):
+            self.refusals = {name: 503}
+            self.failureResultOf(self.register(), Refused)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import logging
+from unittest.mock import AsyncMock
 
 from tests import slow
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.basics.backoff import Backoff
-from txconsul.client import retries
+from txconsul.client import Refused, retries
+from txconsul.client.blocks import find_blocks
 from txconsul.client.registration import Registration
+from txconsul.testing import MemoryCluster
 
 
 class OutageTestCase(ClientTestCase):
@@ -78,6 +81,13 @@ class ReleaseTests(OutageTestCase):
         self.result(self.client.close(), 1.1)
         self.assertEqual(self.timers(), [])
 
+    def test_refused(self):
+        """An attempt that is refused for good is the last one."""
+        attempt = AsyncMock(side_effect=Refused(403, "Permission denied"))
+        retries.retry_in_background(self.client._connection, attempt, 10)
+        self.cluster.advance(20)
+        self.assertEqual(attempt.call_count, 1)
+
     def test_givesUp(self):
         """The attempts end by themselves if the agent never returns."""
         self.leave_in_outage(self.client.lock("jobs", ttl=10))
@@ -130,6 +140,32 @@ class DeregistrationTests(CutLinkTestCase):
 
         self.assertEqual(self.instances_after(succeed), ["web"])
 
+    def test_otherName(self):
+        """An instance stays if another program has registered it for another service."""
+
+        def succeed(client):
+            self.result(client.services.registered("shop", 80, id="web", tags=["v1"], meta={"a": "b"}, ttl=900).open())
+
+        self.assertEqual(self.instances_after(succeed), ["web"])
+
+    def test_otherBlocks(self):
+        """The program's locks and other instances do not keep the instance."""
+        self.cluster.mend()
+        self.result(self.client.services.registered("db", 81, id="db").open())
+        self.result(self.client.lock("jobs").__aenter__())
+        self.cluster.advance(10)
+        self.assertEqual(list(self.server.ask("GET", "/v1/agent/services").json()), ["db"])
+
+    def test_otherAgent(self):
+        """A registration does not count as one at another agent."""
+        self.assertEqual(find_blocks(Registration, ["other:8500"]), [])
+
+    def test_otherSimulation(self):
+        """An open registration in another cluster in memory, which has the same addresses, does not keep it."""
+        other = self.enterContext(MemoryCluster())
+        other.result(Program(other, "program").client.services.registered("web", 80, id="web").open())
+        self.assertEqual(self.instances_after(lambda client: None), [])
+
     def test_openedAgain(self):
         """An equal instance stays if the program has registered it again."""
         self.cluster.mend()
@@ -143,15 +179,36 @@ class DeregistrationTests(CutLinkTestCase):
 class WorkerTests(CutLinkTestCase):
     """The program has a lock file, as on a real host."""
 
-    def test_successorInOtherProcess(self):
-        """An equal instance stays if another process holds the workers' lock."""
+    def leave_as_worker(self):
+        """Leave a registration during an outage, and return it."""
         self.patch(Registration, "_is_simulated", lambda self: False)
         registration = self.client.services.registered("web", 80, id=f"web-{id(self)}")
         self.leave_in_outage(registration)
+        return registration
+
+    def instances_after_outage(self):
+        self.cluster.mend()
+        self.cluster.advance(10)
+        return list(self.server.ask("GET", "/v1/agent/services").json())
+
+    def test_onlyWorker(self):
+        """Without another worker, the instance is deregistered."""
+        self.leave_as_worker()
+        self.assertEqual(self.instances_after_outage(), [])
+
+    def test_otherWorkerDeregisters(self):
+        """The deregistration is left to another worker that has begun it."""
+        registration = self.leave_as_worker()
+        last = registration._new_lock()
+        self.addCleanup(last.close)
+        self.assertTrue(last.join() and last.leave())
+        self.assertEqual(self.instances_after_outage(), [registration.id])
+
+    def test_successorInOtherProcess(self):
+        """An equal instance stays if another process holds the workers' lock."""
+        registration = self.leave_as_worker()
         successor = registration._new_lock()
         self.assertTrue(successor.join())
         self.addCleanup(successor.close)
         self.addCleanup(successor.leave)
-        self.cluster.mend()
-        self.cluster.advance(10)
-        self.assertEqual(list(self.server.ask("GET", "/v1/agent/services").json()), [registration.id])
+        self.assertEqual(self.instances_after_outage(), [registration.id])

@@ -8,6 +8,7 @@ from pathlib import Path
 from twisted.internet.task import Clock
 from twisted.logger import LogLevel
 from twisted.python.failure import Failure
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.configuring import ConfigurationTestCase, host_info
@@ -15,11 +16,12 @@ from txconsul.agent.lifecycle.auto_reload_config import INTERVAL_SECONDS, Change
 from txconsul.agent.lifecycle.reloading import Reloading
 from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.agent.logs.formatting import json_line, text_line
-from txconsul.agent.monitoring.debug_config import debug_config
+from txconsul.agent.monitoring.debug_config import debug_config, without_secrets
 from txconsul.configuration.references import FILE_BYTES_MAX, escape_references
 from txconsul.configuration.schema import CONFIGURATION
 from txconsul.configuration.value_types import BlockKind, BlockList, BlockMap, Map, Opaque, Opaques, Strings
 from txconsul.errors import ConfigurationError, TxconsulError
+from txconsul.language.file_contents import FileContents
 from txconsul.metrics.jobs import public_text
 
 
@@ -66,6 +68,13 @@ class ExpansionTests(ReferencesTestCase):
         text = 'ports { http = "${env:P}" } discard_check_output = "${env:B}" limits { rpc_rate = "${env:R:-2.5}" }'
         loaded = self.expanded(text, P="8080", B="True")
         self.assertEqual((loaded.ports.http, loaded.discard_check_output, loaded.limits.rpc_rate), (8080, True, 2.5))
+
+    def test_false(self):
+        self.assertFalse(self.expanded('enable_script_checks = "${env:B}"', B="false").enable_script_checks)
+
+    def test_notBoolean(self):
+        """Another word does not count as false."""
+        self.assertIn("expected true or false", self.error('acl { enabled = "${env:B}" }', B="yes"))
 
     def test_notNumbers(self):
         for value in ("80.5", "010", "1_000", "x", "9" * 5000):
@@ -221,6 +230,21 @@ class SecrecyTests(ReferencesTestCase):
         self.secret.write_text("public-name")
         loaded = self.expanded('node_name = "${file:secret}"')
         self.assertIn("public-name", text_line({"log_format": loaded.node_name}))
+
+
+class HidingTests(SynchronousTestCase):
+    def test_onlyReference(self):
+        """A secret setting is shown only if it is nothing but a reference to a file."""
+        values = ("${file:a}", "s3cret", "${env:A}", "${file:a:-s3cret}", "${file:a}s3cret")
+        self.assertEqual([one for one in values if without_secrets(one, "Token") == one], ["${file:a}"])
+
+    def test_words(self):
+        """Of the single words of a file, only the long ones are hidden."""
+        self.assertEqual(FileContents({"the long-s3cret": "${file:a}"}).hide("long-s3cret, the"), "${file:a}, the")
+
+    def test_shortContent(self):
+        """A message hides a short content, even without quotes."""
+        self.assertEqual(FileContents({"s3cret": "${file:a}"}).hide_in_message("bad s3cret here"), "bad ${file:a} here")
 
 
 class ReloadTests(ReferencesTestCase):

@@ -267,6 +267,13 @@ class ManyInstancesTests(SynchronousTestCase):
             lines.append(counter.lines)
         self.assertLess(lines[1], 1.5 * lines[0])
 
+    def test_withoutView(self):
+        """A query gets its answer even if the weighted hosts cannot be cached with the result of the read."""
+        self.patch(weights, "STEP_INSTANCES", 1)
+        asking = self.serving(0)
+        asking.served.door.call = lambda *_: ReadResponse(1, [instance(MAIN, 95), instance(CANARY, 5)])
+        self.wait(asking, asking.send(question(WEB)))
+
     def test_changedMeanwhile(self):
         """An instance that is removed while the instances are weighed is in no later answer."""
         self.patch(weights, "STEP_INSTANCES", 1)

@@ -262,6 +262,11 @@ class PlaceTests(_RoutingTestCase):
         self.served.clock.advance(self.server.hold_timeout)
         self.failureResultOf(waiting, NotCaughtUp)
 
+    def test_renewalWithoutLease(self):
+        """A leader without its lease renews no session before it has verified that it still leads."""
+        self.served.consensus.leased, self.served.consensus.unverified = False, Deferred()
+        self.assertNoResult(self.ask("Session.Renew"))
+
     def test_followerReads(self):
         """A follower serves a read of the state after it has the leader's index, and forwards all else."""
         self.server.read_indexes = Mock()

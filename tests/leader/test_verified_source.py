@@ -20,7 +20,7 @@ from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.command import Command
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.serf.messages import MemberStatus
-from txconsul.state.descent import IDENTITY_KEYS, PRIMARY_KEY, promotion_id, stored_descent
+from txconsul.state.descent import IDENTITY_KEYS, PRIMARY_KEY, promoted_without, promotion_id, stored_descent
 
 REFUSED = {"servers": "Permission denied"}
 
@@ -74,6 +74,16 @@ class AcceptanceTests(VerifyingTestCase):
         leader = following("dc0", acls="1")
         self.assert_follows(self.source(leader, identity()))
         self.assert_pauses(self.source(leader, identity(acls="2")))
+
+    def test_nothingToConfirm(self):
+        """The confirmation of a source that is followed announces no deletions."""
+        source = self.source(following("dc0", "oa"), identity("oa"))
+        self.assertEqual(self.successResultOf(source.confirm(dry_run=True)).deletions, ())
+
+    def test_otherPromoted(self):
+        """Only the promoted datacenter protects its keys from the former primary."""
+        store = following("dc0", "oa").with_metadata(PRIMARY_KEY, "dc2").store
+        self.assertEqual([name for name in ("dc1", "dc2") if promoted_without(store, name, "dc0")], ["dc2"])
 
     def test_newerPrimary(self):
         """A primary with a newer descent replaces the stored one."""

@@ -95,6 +95,38 @@ class DirectoryTests(SynchronousTestCase):
     def votes(self):
         return sorted(path.name for path in self.raft.glob("vote*"))
 
+    def test_deletionOutside(self):
+        """A path outside the directory does not follow it when it is moved."""
+        (self.data / "deeper").mkdir()
+        paths = self.data / "file", self.data / "deeper/file"
+        for path in paths:
+            path.touch()
+        self.raft.rename(self.data / "deeper/raft")
+        self.files.unlink(str(paths[0]))
+        self.assertEqual([path.exists() for path in paths], [False, True])
+
+    def test_released(self):
+        """A path follows the moved directory only until that is released."""
+        self.raft.rename(self.data / "raft.old")
+        self.assertTrue(self.files.is_directory(str(self.raft)))
+        self.files.release()
+        self.assertRaises(FileNotFoundError, self.files.list, str(self.raft))
+
+    def test_copyOfUnopenedVote(self):
+        """A copy loses its vote even if the original vote is not kept open."""
+        (self.raft / "vote").touch()
+        shutil.copytree(self.raft.rename(self.data / "raft.old"), self.raft)
+        self.successResultOf(self.add_entry())
+        self.assertEqual(self.votes(), ["vote.stale"])
+
+    def test_newVote(self):
+        """A vote in place of a deleted directory stays if no other vote is kept open."""
+        shutil.rmtree(self.raft)
+        self.raft.mkdir()
+        (self.raft / "vote").touch()
+        self.files.sync_directory(str(self.raft))
+        self.assertEqual(self.votes(), ["vote"])
+
     def test_voteAfterCopy(self):
         """A copy in the directory's place loses its vote when the original gets a newer one."""
         stable, moved = self.vote_and_move()

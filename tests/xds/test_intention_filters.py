@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -15,11 +16,13 @@ from tests.xds.snapshots import LEAF, ROOTS, TRUST, found, known, proxy_of
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.intentions import (
     IntentionHTTPPermission,
+    IntentionJWTClaimVerification,
     IntentionJWTProvider,
     IntentionJWTRequirement,
     IntentionPermission,
 )
 from txconsul.records.config_entry.jwt_provider import JSONWebKeySet, JWTProviderConfigEntry, RemoteJWKS
+from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention
@@ -27,6 +30,8 @@ from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.peering import PeerTrust
 from txconsul.steps import finish
 from txconsul.xds.builders.endpoints import Instances
+from txconsul.xds.builders.intention_filters import chains_by_service
+from txconsul.xds.builders.path_normalization import normalizes_paths
 from txconsul.xds.config_snapshot import OLD_CHAINS_MAX, ConfigSnapshot, make_proxy
 from txconsul.xds.delta import Deltas, read_request
 from txconsul.xds.envoy_protobuf import FILTER, LISTENER
@@ -72,14 +77,18 @@ class ChainTests(SynchronousTestCase):
         self.deltas = Deltas()
         self.envoy = Envoy(lambda request: self.deltas.handle_request(read_request(request)))
 
-    def configure(self, snapshot: ConfigSnapshot, rejected: str = "no text") -> list[str]:
-        """Send a configuration, and return the current chains. Envoy rejects the rules that contain a text."""
+    def change(self, snapshot: ConfigSnapshot) -> None:
+        """Build a configuration, and send nothing yet."""
         out = Output(snapshot.proxy.options, WeakValueDictionary())
         finish(snapshot.configure(out))
         finish(
             snapshot.configure_old_chains(out, self.deltas.subscribed_rules() - out.finish().resources[FILTER].keys())
         )
         self.deltas.change(out.finish().resources)
+
+    def configure(self, snapshot: ConfigSnapshot, rejected: str = "no text") -> list[str]:
+        """Send a configuration, and return the current chains. Envoy rejects the rules that contain a text."""
+        self.change(snapshot)
         self.envoy.received.clear()
         while (response := self.deltas.next()) is not None:
             if rejected.encode() in response:
@@ -153,6 +162,27 @@ class ChainTests(SynchronousTestCase):
         self.configure(sidecar(allow("web"), allow("shop")))
         self.assertEqual(self.allowed(old), ["shop", "web"])
 
+    def test_newPermission(self) -> None:
+        """An old chain with the same normalization gets a new permission."""
+        old = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
+        self.configure(sidecar(Intention(source_name="shop", permissions=PUBLIC_ONLY)))
+        self.assertEqual(self.allowed(old, "/public"), ["shop"])
+
+    def test_invalidRequirement(self) -> None:
+        """An intention that denies all because of an invalid claim does so on a chain without tokens too."""
+        old = self.configure(sidecar(allow("web"), allow("shop")))
+        provider = IntentionJWTProvider(name="login", verify_claims=(IntentionJWTClaimVerification(),))
+        invalid = allow("shop", jwt=IntentionJWTRequirement(providers=(provider,)))
+        self.configure(sidecar(allow("web", jwt=JWT), invalid, jwt_providers=LOGIN))
+        self.assertEqual(self.allowed(old), ["web"])
+
+    def test_nullPermission(self) -> None:
+        """A null among the permissions is ignored on an old chain."""
+        old = self.configure(sidecar(allow("web")))
+        limited = Intention(source_name="web", permissions=(None, *PUBLIC_ONLY), jwt=JWT)
+        self.configure(sidecar(limited, jwt_providers=LOGIN))
+        self.assertEqual(self.allowed(old, "/public"), ["web"])
+
     def test_changedProvider(self) -> None:
         """Tokens of a provider's former keys get no new permission."""
         old = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
@@ -167,6 +197,21 @@ class ChainTests(SynchronousTestCase):
         self.configure(replace(denied, peers=()))
         self.assertEqual((self.allowed(old, domain=PEER.trust_domain), self.allowed(old)), ([], ["shop", "web"]))
 
+    def test_removedAllowedPeer(self) -> None:
+        """If the default is to deny, a removed peer loses what an intention has allowed it."""
+        old = self.configure(sidecar(allow("web", source_peer="far"), peers=[PEER]))
+        before = self.allowed(old, domain=PEER.trust_domain)
+        self.configure(sidecar())
+        self.assertEqual((before, self.allowed(old, domain=PEER.trust_domain)), (["web"], []))
+
+    def test_withoutPeers(self) -> None:
+        """An old chain that accepts no peer gets no rule about trust domains."""
+        proxy = sidecar().proxy
+        proxy = replace(proxy, options=replace(proxy.options, default_allow=True))
+        self.configure(sidecar(proxy=proxy))
+        self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN, proxy=proxy))
+        self.assertEqual(found(self.envoy.has[FILTER], "other-trust-domains"), [])
+
     def test_otherProtocol(self) -> None:
         """A deny reaches the HTTP chain of a service that has become a TCP service."""
         old = self.configure(sidecar(allow("web"), allow("shop")))
@@ -178,6 +223,25 @@ class ChainTests(SynchronousTestCase):
         old = self.configure(gateway(db=[allow("web")]))
         self.configure(gateway(db=[Intention(source_name="shop", permissions=PUBLIC_ONLY)]))
         self.assertEqual(self.allowed(old, "/public"), [])
+
+    def test_limitedCallerAtGateway(self) -> None:
+        """On a chain without normalization, a caller that gets its first permission keeps all paths."""
+        old = self.configure(gateway(db=[allow("web")]))
+        self.configure(gateway(db=[Intention(source_name="web", permissions=PUBLIC_ONLY)]))
+        self.assertEqual(self.allowed(old), ["web"])
+
+    def test_deniedCallerAtGateway(self) -> None:
+        """An intention that denies a caller reaches a chain without normalization."""
+        old = self.configure(gateway(db=[allow("web"), allow("shop")]))
+        limited = Intention(source_name="shop", permissions=PUBLIC_ONLY)
+        self.configure(gateway(db=[Intention(source_name="web", action="deny"), limited]))
+        self.assertEqual(self.allowed(old, "/public"), ["shop"])
+
+    def test_removedService(self) -> None:
+        """The rules of a service that a gateway no longer serves are neither changed nor removed."""
+        self.configure(gateway(db=[allow("web")]))
+        self.configure(gateway())
+        self.assertNotIn(FILTER, self.envoy.received)
 
     def test_servicesOfGateway(self) -> None:
         """The old chains of a gateway get the rules of their own services, also with a separator in their names."""
@@ -204,6 +268,28 @@ class ChainTests(SynchronousTestCase):
         self.configure(sidecar(allow("web")))
         self.assertEqual((self.allowed(chain), self.deltas.has_rejected()), (["web"], False))
 
+    def test_notYetAccepted(self) -> None:
+        """New rules alone do not end the report of a rejection."""
+        self.configure(sidecar(allow("shop")), rejected="shop")
+        self.change(sidecar(allow("web")))
+        self.assertTrue(self.deltas.has_rejected())
+
+    def test_rejectedAndRemoved(self) -> None:
+        """The report of a rejection ends when its service is removed."""
+        self.configure(gateway(db=[allow("shop")]), rejected="shop")
+        self.configure(gateway())
+        self.assertFalse(self.deltas.has_rejected())
+
+    def test_lackingRules(self) -> None:
+        """Only a subscription to rules that an existing configuration lacks needs a new configuration."""
+
+        def lacks(url: str, name: str) -> bool:
+            return self.deltas.lacks_rules_for(SimpleNamespace(type_url=url, resource_names_subscribe=[name]))
+
+        self.assertFalse(lacks(FILTER, "old"))
+        name = self.configure(sidecar())[0]
+        self.assertEqual((lacks(FILTER, "old"), lacks(FILTER, name), lacks(LISTENER, "old")), (True, False, False))
+
     def test_endOfDrain(self) -> None:
         """No rules are built for a chain that Envoy no longer has."""
         self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
@@ -217,3 +303,12 @@ class ChainTests(SynchronousTestCase):
         self.envoy.say(FILTER, resource_names_subscribe=names)
         self.configure(sidecar(allow("web")))
         self.assertEqual(len(self.envoy.has[FILTER].keys() & names), OLD_CHAINS_MAX)
+
+    def test_otherNames(self) -> None:
+        """A name with another first word, or with too few parts, belongs to no chain."""
+        self.assertEqual(chains_by_service(["own~~~~", "intentions~db"]), {})
+
+    def test_disabledNormalization(self) -> None:
+        """Paths count as normalized only with rules that do not disable that."""
+        rules = [RequestNormalizationMeshConfig(insecure_disable_path_normalization=off) for off in (False, True)]
+        self.assertEqual([normalizes_paths(one) for one in (*rules, None)], [True, False, False])

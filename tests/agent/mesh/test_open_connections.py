@@ -110,6 +110,20 @@ class KeptClusterTests(SynchronousTestCase):
         kept = called.apply({CLUSTER: {}, ENDPOINT: {}}, [], 0)[CLUSTER]
         self.assertEqual([*kept], ["local_ext_authz_2", "jwks_cluster_a", "local_access_log"])
 
+    def test_missing(self) -> None:
+        """A called cluster or a failover target that does not exist is not kept."""
+        called, auth = CalledClusters([]), encode_resource(CLUSTER, {"name": "auth"})._replace(members=("standby",))
+        called.apply({CLUSTER: {"auth": auth}, ENDPOINT: {}}, ["auth", "missing"], 0)
+        self.assertEqual([*called.apply({CLUSTER: {}, ENDPOINT: {}}, [], 0)[CLUSTER]], ["auth"])
+
+    def test_stillCalled(self) -> None:
+        """Clusters that are still called do not count towards the limit."""
+        called = CalledClusters(["local_ext_authz"])
+        clusters = {name: encode_resource(CLUSTER, {"name": name}) for name in map(str, range(KEPT_MAX))}
+        for _ in range(2):
+            kept = called.apply({CLUSTER: clusters, ENDPOINT: {}}, clusters, 0)[CLUSTER]
+        self.assertIn("local_ext_authz", kept)
+
     def test_bound(self) -> None:
         """Beyond the limit, the oldest are removed."""
         called = CalledClusters([])

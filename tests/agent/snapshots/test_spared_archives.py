@@ -3,6 +3,7 @@
 import gzip
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
@@ -255,6 +256,20 @@ class RestoreTests(SynchronousTestCase):
         self.restore(self.other)
         self.assertEqual(self.contents(), [["spared", "other"], ["spared", "other"]])
 
+    def test_unreadableSpared(self):
+        """A spared archive stays if it cannot be read, since it may have another state than the restored one."""
+        self.found()
+        self.patch(Directory, "read", Mock(side_effect=StorageFailed("it fails")))
+        self.restore(self.archive)
+        self.assertEqual(self.contents(), [["spared", "other"], ["spared", "other"]])
+
+    def test_nothingSpared(self):
+        """A destination without a spared archive keeps its archive until the next one is due."""
+        (self.paths[0] / self.spared).unlink()
+        self.found()
+        self.restore(self.archive)
+        self.assertEqual(self.contents(), [["other"], ["restored"]])
+
     def test_differentArchives(self):
         """A destination whose spared archive is another one keeps that, and also gets the restored state at once."""
         (self.paths[0] / self.spared).unlink()
@@ -270,3 +285,7 @@ class RecordTests(SynchronousTestCase):
         leader = RoleLeader().with_metadata(SPARED_KEY, '{"own_since": 10, "spared": [5]}')
         spared = spared_archives.SparedArchives(leader.context)
         self.assertEqual([newest for newest in (0, 5, 9, 10) if spared.must_add(newest)], [9])
+
+    def test_restoreWithoutRecord(self):
+        """A cluster without a record adds none to a restored state."""
+        self.assertEqual(spared_archives.record_after_restore(RoleLeader().store, lambda: "id", "checksum"), b"")

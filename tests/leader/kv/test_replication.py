@@ -284,6 +284,14 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.patch(duty.source, "before_query", lambda min_index: succeed(1))
         self.assertIn("g/b", self.keys_after_hidden_return('key "g/a" { policy = "read" }'))
 
+    def test_pendingOverwrites(self) -> None:
+        """A key that only the source has does not count as one that would be overwritten."""
+        duty = self.follow()
+        duty.stopService()
+        self.write(self.there, g_a="1", g_b="1")
+        self.write(self.here, g_a="2")
+        self.assertEqual(self.successResultOf(duty.pending_deletions()).overwritten, ("g/a",))
+
     def test_returnedWhileWaiting(self) -> None:
         """A key that the source has again when it is requested is not deleted here."""
         self.delete_under_limit(20, 1)

@@ -16,6 +16,7 @@ from txconsul.language.duration import MINUTE
 from txconsul.language.go.time import pack_time
 from txconsul.methods.acl import login, objects, oidc_metadata, redirects
 from txconsul.methods.acl.binding_rule_evaluation import apply_binding_rules
+from txconsul.methods.acl.tokens import MAY_RETURN
 from txconsul.methods.all_methods import METHODS
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import (
@@ -529,3 +530,21 @@ class LoginTests(_ACLTestCase):
         """An auth method is refused with a negative index, which a server that runs Consul cannot decode."""
         method = replace(METHOD, name="other", create_index=-1)
         self.assertRefused("CreateIndex is out of range", self.call, "ACL.AuthMethodSet", auth_method=method)
+
+
+class ReturningTokenTests(_ACLTestCase):
+    """The deletion of a token whose secret is in C{acl.tokens.initial_management}."""
+
+    def may_return(self, secret):
+        self.server.acl.initial_token = "initial"
+        self.served.token(secret, 12, local=True)
+        return self.call("ACL.TokenDelete", token_id=LOCAL).endswith(MAY_RETURN)
+
+    def test_primary(self):
+        """The reply says only of that token that it may return."""
+        self.assertEqual([self.may_return(secret) for secret in ("initial", "other")], [True, False])
+
+    def test_secondary(self):
+        """A secondary datacenter never creates it again."""
+        self.becomes_secondary()
+        self.assertFalse(self.may_return("initial"))
