@@ -1,12 +1,16 @@
 """
 CPU time of every route that Consul also has, of each form of DNS name, and of everyday sequences of requests.
 
-    python -m benchmarks.routes [--beside consul]... [--only REGEXP] [--rounds 3] [--keys 30000] [--services 2000]
+    python -m benchmarks.routes [--beside consul]... [--only REGEXP] [--reverse] [--rounds 3] [--services 2000]
 
 Requests go over eight connections to a client agent, with TLS between the agents and ACLs. The figure is the CPU time
 of that agent, of its server and of a second datacenter's server. Each --beside adds a cluster of another program, and
 three columns. The clusters run at once and take turns, so that a change of the machine's speed concerns them all. The
 exit status is 1 if a request failed.
+
+No workload may pay for the data or the background queries that another one has left. So each gets new processes with a
+copy of the same data. Only consecutive workloads that do nothing but read share their processes, to save time. With
+--reverse, the figures should be the same.
 """
 
 from __future__ import annotations
@@ -65,25 +69,33 @@ async def measure(clusters: Sequence[ProcessCluster], workload: Workload, first:
     return results
 
 
+async def restart(clusters: Sequence[ProcessCluster]) -> None:
+    """Start all clusters from their saved data, and wait until they are idle."""
+    await asyncio.gather(*(asyncio.to_thread(cluster.start_from_saved) for cluster in clusters))
+    await asyncio.gather(*(cluster.settle(0.5) for cluster in clusters))
+
+
 async def measure_all(clusters: Sequence[ProcessCluster], chosen: Sequence[Workload], rounds: int) -> int:
     """Fill the clusters, and print the table. @return: the number of workloads that failed."""
+    await asyncio.gather(*(cluster.fill() for cluster in clusters))
+    await asyncio.gather(*(cluster.settle(6) for cluster in clusters))
     for cluster in clusters:
-        await cluster.fill()
-    for cluster in clusters:
-        await cluster.settle(6)
+        cluster.stop_and_save()
     compared = ("the other program", "ratio", "range") * len(clusters[1:])
     print_header("work", "CPU µs", *compared, "server + far server + client agent")
     ratios_by_program: list[list[list[float]]] = [[] for _ in clusters[1:]]
     failed = 0
     for position, workload in enumerate(chosen):
+        if position and workload.only_reads and chosen[position - 1].only_reads:
+            await asyncio.gather(*(cluster.settle(0.1) for cluster in clusters))
+        else:
+            await restart(clusters)
         try:
             ours, *others = await measure(clusters, workload, position * 10_007, rounds)
         except RequestFailed as error:
             print(f"{workload.name}: {error}", file=sys.stderr)
             failed += 1
             continue
-        for cluster in clusters:
-            await cluster.settle(0.1)
         middle = sorted(ours, key=lambda load: load.cpu_us)[rounds // 2]
         cells = []
         for theirs, ratios in zip(others, ratios_by_program, strict=True):
@@ -102,6 +114,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--beside", metavar="PROGRAM", action="append", default=[], help="compare with this program")
     parser.add_argument("--only", metavar="REGEXP", default="", help="only the workloads whose names match")
+    parser.add_argument("--reverse", action="store_true", help="run the workloads in the opposite order")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--keys", type=int, default=30_000)
     parser.add_argument("--services", type=int, default=2000, help="each has five instances with a check")
@@ -109,6 +122,8 @@ def main() -> int:
     options = parser.parse_args()
     if not (chosen := [workload for workload in workloads() if re.search(options.only, workload.name)]):
         parser.error(f"no workload's name matches {options.only}")
+    if options.reverse:
+        chosen.reverse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     raise_file_limit()
     with ExitStack() as stack:

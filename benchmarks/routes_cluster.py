@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import shutil
 import socket
 import typing
 from abc import ABC, abstractmethod
@@ -215,15 +216,55 @@ class ProcessCluster(Cluster):
         root = datacenter.management
         common, of_servers = agent_settings(root)
         common["ports"] = {"http": HTTP_PORT, "https": HTTPS_PORT, "grpc": GRPC_PORT, "grpc_tls": GRPC_PORT + 1}
+        # These two settings shorten each restart.
+        of_servers |= {"performance": {"raft_multiplier": 1}, "retry_interval_wan": "1s"}
         of_servers |= {"server": True, "retry_join": [], **common}
         server = datacenter.add_agent(1, **of_servers)
         client = datacenter.add_agent(1, server=False, agent_token=root, **common)
         far_server = datacenter.add_agent(1, datacenter="dc2", retry_join_wan=[server.host], **of_servers)
         super().__init__((server.host, client.host, far_server.host), root, keys, services, copies)
         self._agents = datacenter.agents
-        with closing(Connection(client.host, None, root)) as api:
-            wait_for(lambda: api.put("kv/app/0", b"x"), "the first write", 120)
-            wait_for(lambda: api.put("kv/app/0?dc=dc2", b"x"), "a write in dc2", 120)
+        self._saved = datacenter.directory / "saved"
+        self._wait_for_write(self.client, "dc1")
+        self._wait_for_write(self.client, "dc2")
+
+    def _wait_for_write(self, agent: str, datacenter: str) -> None:
+        with closing(Connection(agent, None, self.management)) as api:
+            wait_for(lambda: api.put(f"kv/app/0?dc={datacenter}", b"x"), f"a write in {datacenter}", 120)
+
+    def _wait_for_replication(self) -> None:
+        """Write a policy and a config entry through the client agent, and return when dc2 has copied both."""
+        with closing(Connection(self.client, None, self.management)) as api:
+            api.put("acl/policy", {"Name": "started"})
+            api.put("config", {"Kind": "service-defaults", "Name": "started"})
+            wait_for(lambda: api.get("acl/policy/name/started?dc=dc2"), "the replication of ACLs")
+            wait_for(lambda: api.get("config/service-defaults/started?dc=dc2"), "the replication of config entries")
+
+    def stop_and_save(self) -> None:
+        """Stop the agents, and keep a copy of their data directories for L{start_from_saved}."""
+        for server in (self.server, self.far_server):
+            with closing(Connection(server, None, self.management)) as api:
+                api.send("GET", "/v1/snapshot")  # the server stores it, and need not apply its whole log at a start
+        for agent in self._agents:
+            agent.kill()
+            shutil.copytree(agent.data_directory, self._saved / agent.name)
+
+    def start_from_saved(self) -> None:
+        """Replace the agents by new processes with the saved data, and wait until they work."""
+        for agent in self._agents:
+            agent.kill()
+            shutil.rmtree(agent.data_directory)
+            shutil.copytree(self._saved / agent.name, agent.data_directory)
+        # If the others started first, their first calls would fail, and they would pause before the next.
+        server, *others = self._agents
+        server.start()
+        self._wait_for_write(self.server, "dc1")
+        for agent in others:
+            agent.start()
+        self._wait_for_write(self.client, "dc1")
+        with closing(Connection(self.client, None, self.management)) as api:
+            api.put("agent/check/pass/ttl")  # a restart makes the samples' check critical
+        self._wait_for_replication()
 
     async def open_connection(self, agent: str, port: int) -> tuple[asyncio.StreamReader, Writer]:
         return await asyncio.open_connection(agent, port, limit=1 << 20)

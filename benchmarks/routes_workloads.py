@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from typing import NamedTuple
 
 from benchmarks.agents import DEADLINE_SECONDS
 from benchmarks.lifelike import dns_query, set_check
 from benchmarks.routes_cluster import CONNECTIONS, INSTANCES, Client, Cluster, Operation, Writer, run_all
-from benchmarks.secured import RequestFailed
+from benchmarks.secured import READ_CATALOG, RequestFailed
 from benchmarks.xds_streams import GRPC_PORT, SidecarProtocol
 from tests.api.route_samples import SAMPLES, Sample
 from txconsul.http.server import HALF_CLOSED_SECONDS_MAX
@@ -42,9 +42,13 @@ _AFTER_AT_CLIENT = {
         for verb in ("register", "warn/brief", "fail/brief", "pass/brief", "update/brief")
     },
 }
+#: Reads with one of these in their target leave a query or a subscription in the background, or write a file.
+_READS_WITH_EFFECTS = ("cached", "index=", "agent/connect/", "snapshot")
 #: The writes that the other datacenter copies. It may pause for up to so many seconds between its rounds.
 REPLICATION_SECONDS = 0.7
 _REPLICATED = ("acl/token", "acl/policy", "acl/role", "config", "connect/intentions")
+#: Rules that hide some nodes and services of the samples' data.
+_HIDING_RULES = 'node_prefix "hidden" { policy = "deny" }\nservice_prefix "db" { policy = "deny" }\n'
 _A, _PTR, _SOA, _TXT, _SRV = 1, 12, 6, 16, 33
 
 #: Runs the measured operations.
@@ -56,12 +60,14 @@ class Workload(NamedTuple):
     @ivar prepare: is called with the cluster and a number for each operation. Only what it gives is measured.
     @ivar most: the most operations in one round.
     @ivar is_replicated: it writes what the other datacenter copies.
+    @ivar only_reads: it writes nothing, and leaves no work in the background.
     """
 
     name: str
     prepare: Callable[[Cluster, range], AbstractAsyncContextManager[Run]]
     most: int = 300
     is_replicated: bool = False
+    only_reads: bool = False
 
 
 @asynccontextmanager
@@ -111,7 +117,8 @@ def _of_sample(sample: Sample) -> Workload:
             await cluster.prepare(cluster.client, lambda api, n: api.request(*cluster.varied(after, n)), numbers)
 
     is_replicated = sample.method != "GET" and sample.target.startswith(_REPLICATED)
-    return Workload(_sample_name(sample), prepare, 100 if before or after else 300, is_replicated)
+    only_reads = sample.method == "GET" and not before and not any(one in sample.target for one in _READS_WITH_EFFECTS)
+    return Workload(_sample_name(sample), prepare, 100 if before or after else 300, is_replicated, only_reads)
 
 
 def _of_samples(*, reads: bool) -> Iterator[Workload]:
@@ -147,7 +154,8 @@ def _dns(form: str, type: int, type_name: str) -> Workload:
 
         yield lambda: asyncio.gather(*(ask() for _ in range(CONNECTIONS)))
 
-    return Workload(f"DNS {type_name} {form.replace('{', '').replace('}', '')}".replace("svcservice", "NAME"), prepare)
+    shown = form.replace("{", "").replace("}", "").replace("svcservice", "NAME")
+    return Workload(f"DNS {type_name} {shown}", prepare, only_reads=True)
 
 
 def _watches(name: str, target: str, change: Callable[[Cluster, int, int], object]) -> Workload:
@@ -197,6 +205,35 @@ async def _service_cycle(api: Client, number: int) -> None:
     await api.request("PUT", "agent/service/register", {"Name": name, "Port": 80, "Check": {"TTL": "1m"}})
     await api.request("PUT", f"agent/check/pass/service:{name}")
     await api.request("PUT", f"agent/service/deregister/{name}")
+
+
+def _watched_services(name: str, rules: str) -> Workload:
+    """Services come and go while a token with these rules watches the list of services, as Prometheus does."""
+
+    async def watch(api: Client) -> None:
+        while True:
+            await api.request("GET", f"catalog/services?stale&index={api.index}")
+
+    @asynccontextmanager
+    async def prepare(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
+        (api,) = await cluster.connect(cluster.server, cluster.management, 1)
+        with closing(api):
+            policy = await api.json("PUT", "acl/policy", {"Name": f"watcher{numbers.start}", "Rules": rules})
+            token = await api.json("PUT", "acl/token", {"Policies": [{"ID": policy["ID"]}]})
+        await asyncio.sleep(REPLICATION_SECONDS)
+        (watcher,) = await cluster.connect(cluster.client, token["SecretID"], 1)
+        with closing(watcher):
+            await watcher.request("GET", "catalog/services")
+            watching = asyncio.create_task(watch(watcher))
+            try:
+                async with _measured(cluster, _service_cycle, numbers) as run:
+                    yield run
+            finally:
+                watching.cancel()
+                with suppress(asyncio.CancelledError):
+                    await watching  # raises the error if the watch has failed
+
+    return Workload(name, prepare)
 
 
 async def _token_cycle(api: Client, number: int) -> None:
@@ -327,7 +364,7 @@ def workloads() -> list[Workload]:
         _dns("{reverse}.in-addr.arpa", _PTR, "PTR"),
         _dns("consul", _SOA, "SOA"),
         _dns("server2.node.dc2.consul", _A, "A"),
-        Workload("read a key of another datacenter", _far_read),
+        Workload("read a key of another datacenter", _far_read, only_reads=True),
         _repeated("metrics at the server", lambda api, _: api.request("GET", "agent/metrics"), at_server=True),
         _repeated(
             "metrics at the server, for Prometheus",
@@ -345,4 +382,6 @@ def workloads() -> list[Workload]:
         Workload("the first configuration of a proxy", _proxies, 24),
         *_of_samples(reads=False),
         Workload(f"the first cached read of {SIDECARS} sidecars", _sidecars, 24),
+        _watched_services("a service comes and goes in a watched list", READ_CATALOG),
+        _watched_services("a service comes and goes in a watched list, partly hidden", READ_CATALOG + _HIDING_RULES),
     ]
