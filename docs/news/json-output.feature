@@ -1,1 +1,0 @@
-`members`, `info`, `catalog`, `kv get`, `intention`, `doctor` and the other commands that read print one JSON document with `-format=json`.
