@@ -58,6 +58,8 @@ class Recording(ProcessTestCase):
         self.ask("PUT", "/v1/kv/watched", b"recorded")
         self.comes(lambda: server.handled("changes"), [b"recorded"])
         self.comes(server.tags, ["recorded"])
+        # The record of the spared archives then also has the ID and the checksum of a restore.
+        self.assertEqual(self.ask("PUT", "/v1/snapshot", self.ask("GET", "/v1/snapshot").body).status, 200)
         first = until(lambda: server.archives() - {server.spared}, lambda: process.output)
         until(lambda: not first & server.archives(), lambda: process.output)
         self.stopped(process)

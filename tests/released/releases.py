@@ -9,6 +9,7 @@ The recorded releases. Each has a folder in C{data}, named by its version:
   - C{federated.tar.gz}, since 0.10.0: the data directories of the promoted datacenter C{dc2} and of its secondary
     C{dc1}, whose list of promotions is in C{promotions.json}. C{dc2} has a service and a check with a C{DefaultToken}.
   - C{configured.tar.gz}, since 0.11.0: the data and the backups of a L{tests.released.agents.ConfiguredServer}.
+    Since 0.12.0, that server has restored a snapshot of its own.
 
 C{0.1.0-c158538} is of an earlier commit with the version 0.1.0. C{killed-0.1.0.tar.gz} is the data directory of a
 killed server, with its responses in C{answers.json}. C{stopped-0.9.0.tar.gz} has directories of servers that one
