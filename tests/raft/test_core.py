@@ -59,6 +59,12 @@ class BeginningTests(SynchronousTestCase):
         self.assertRaises(RequestRefused, core.bootstrap, configuration("a?"), 0.0)
         self.assertEqual(core.take_output(), [])
 
+    def test_bootstrap_after_election(self) -> None:
+        """A server without a log cannot bootstrap if it has voted, or has seen a later term than the first."""
+        for term, vote in ((1, "b"), (2, "")):
+            core = RaftCore("a", log=ListLog(), now=0.0, rng=Random(1), timing=TIMING, term=term, vote=vote)
+            self.assertRaises(RequestRefused, core.bootstrap, configuration("a"), 0.0)
+
     def test_loneVoterWaitsForNobody(self) -> None:
         """A single voter elects itself when it is first woken, also after a restart."""
         cluster = lone()
