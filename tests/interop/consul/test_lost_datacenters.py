@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import os
 import signal
 from collections.abc import Callable
 from itertools import count
@@ -70,6 +71,8 @@ class SilentConsulTests(ConsulPrimaryTestCase):
     def test_stopped(self) -> None:
         """Calls to a stopped server fail with the name of its datacenter, local ones work, and it is used again."""
         self.their_process.signal(signal.SIGSTOP)
+        # Its other threads go on serving until one of them has handled the signal.
+        os.waitid(os.P_PID, self.their_process.popen.pid, os.WSTOPPED | os.WNOWAIT)
         response = self.ask("GET", "/v1/catalog/nodes?dc=dc2")
         self.assertEqual(response.status, 500)
         self.assertIn(b'no server currently reachable: datacenter "dc2"', response.body)
