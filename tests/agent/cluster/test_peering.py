@@ -189,7 +189,7 @@ class PeeringTests(TwoClusters):
             leader = self.cluster.leader(datacenter)
             assert leader is not None
             leader.kill()
-            self.cluster.advance(30)
+            self.cluster.until(lambda datacenter=datacenter: self.cluster.leader(datacenter) is not None, 30)
             leader.start()
             self.cluster.advance(30)
         self.share()

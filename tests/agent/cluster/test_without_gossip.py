@@ -265,5 +265,4 @@ class WANPoolTests(GossipTestCase):
     def test_returns(self):
         """It returns to the WAN pool and gets its vote back."""
         self.cluster.mend()
-        self.cluster.advance(70)
-        self.assertEqual((self.statuses(), len(self.voters())), ({MemberStatus.ALIVE}, 3))
+        self.cluster.until(lambda: self.statuses() == {MemberStatus.ALIVE} and len(self.voters()) == 3, 70)
