@@ -7,8 +7,8 @@ C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is
 from __future__ import annotations
 
 import json
-import shutil
 import os
+import shutil
 import signal
 from collections.abc import Callable
 from itertools import count
