@@ -26,15 +26,15 @@ BODY = "x" * 20_000
 
 
 class StopTests(SynchronousTestCase):
-    """One client on a real socket with a small receive buffer. It never closes."""
+    """One client on a real socket. It never closes."""
 
-    def connect(self, protocol, body="ok"):
+    def connect(self, protocol, body="ok", buffer_bytes=65536):
         self.clock, self.poller = Clock(), Poller()
         self.factory = HTTPFactory(lambda request: plain(200, body), self.clock)
         options = server_options(identity(SERVER), verify_incoming=False, protocols=(b"h2", b"http/1.1"))
         with socket.create_server(("127.0.0.1", 0)) as listener:
             theirs = socket.socket()
-            theirs.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            theirs.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
             theirs.connect(listener.getsockname())
             ours, name = listener.accept()
         ours.setblocking(False)
@@ -78,7 +78,7 @@ class StopTests(SynchronousTestCase):
     @skipUnless(IS_LINUX, "other systems do not tell what the client has acknowledged")
     def test_slowReader(self):
         """The connection stays while a part of a response is on its way, since a reset would destroy that part."""
-        self.connect("http/1.1", BODY)
+        self.connect("http/1.1", BODY, buffer_bytes=4096)
         stopped = self.factory.stop(5)
         for _ in range(4):
             self.serve(1)
