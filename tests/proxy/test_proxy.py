@@ -273,6 +273,7 @@ class ProxyTests(SynchronousTestCase):
         """Without an instance, or if its program does not listen, the connection ends."""
         db, _ = self.both()
         self.cluster.result(db.stopService())
+        self.cluster.advance(1)  # until the other proxy has heard of it
         self.assertTrue(self.visit(b"hello").lost)
         self.assertIn("no healthy instances found", self.logged)
         self.run_proxy(self.db, BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 81))))
