@@ -53,7 +53,7 @@ class Benchmark(NamedTuple):
 
 
 BENCHMARKS = (
-    Benchmark("routes", "", "--keys 100 --services 20 --copies 20 --only kv/|DNS", 900, takes_turns=True),
+    Benchmark("routes", "", "--keys 100 --services 20 --copies 20 --only kv/shop/a|DNS", 1800, takes_turns=True),
     Benchmark("lifelike", "", "--seconds 1 --keys 100 --services 20 --only kv-client,dns-client", 150, compares=True),
     Benchmark(
         "lifelike-large",
