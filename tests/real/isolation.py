@@ -25,6 +25,15 @@ ISOLATED = (
 )
 
 
+def isolated_if_possible() -> tuple[str, ...]:
+    """Return the words that run a command in such a namespace; none if this system cannot make one."""
+    try:
+        subprocess.run([*ISOLATED, "true"], check=True, capture_output=True, timeout=DEADLINE_SECONDS)
+    except (OSError, subprocess.SubprocessError):
+        return ()
+    return ISOLATED
+
+
 def run_isolated(case: SynchronousTestCase, module: str, *libraries: str) -> None:
     """
     Run the tests of a module in such a namespace. They must pass, and none may be skipped.

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.real.isolation import isolated_if_possible
 from tests.waiting import DEADLINE_SECONDS
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -239,14 +240,19 @@ class PytestTests(SynchronousTestCase):
         if find_spec(module) is None:
             self.skipTest(f"there is no {module}")
 
-    def run_pytest(self, code: str, *arguments: str, status: int = 0) -> str:
+    def run_pytest(self, code: str, *arguments: str, status: int = 0, prefix: tuple[str, ...] = ()) -> str:
         """Run a module of tests as a developer who has a Consul of their own, and return the output."""
         (self.directory / "test_it.py").write_text(code)
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
         environment |= dict.fromkeys(("CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN", "CONSUL_CACERT"), "developer's")
         command = [sys.executable, "-m", "pytest", "-q", "--strict-markers", "-p", PLUGIN, *arguments, "test_it.py"]
         done = subprocess.run(
-            command, cwd=self.directory, env=environment, capture_output=True, text=True, timeout=DEADLINE_SECONDS
+            [*prefix, *command],
+            cwd=self.directory,
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=DEADLINE_SECONDS,
         )
         self.assertEqual(done.returncode, status, done.stdout + done.stderr)
         return done.stdout
@@ -257,7 +263,9 @@ class PytestTests(SynchronousTestCase):
 
     def test_recovery(self) -> None:
         """Whatever a test does to the server, the next one finds it new."""
-        self.assertIn("33 passed", self.run_pytest(Path(__file__).with_name("recovery.py").read_text()))
+        code = Path(__file__).with_name("recovery.py").read_text()
+        # Outside a namespace, another test could take the ports of a killed server before it starts again.
+        self.assertIn("33 passed", self.run_pytest(code, prefix=isolated_if_possible()))
 
     def test_settings(self) -> None:
         """Each test has the settings of its directory, file and markers, and its own environment variables."""
