@@ -249,7 +249,7 @@ class SimulatedMachine:
         self._note_callers(view, permitted, asked)
         self._shown[view] = permitted
 
-    async def _resolve(self, service: str, seconds: float) -> set[str] | None:
+    async def resolve(self, service: str, seconds: float) -> set[str] | None:
         """Return the addresses of a service; None if there is no response in time."""
         resolver = _Resolver()
         port = await self._dc.cluster.client.datagrams("udp:0", resolver)
@@ -268,14 +268,14 @@ class SimulatedMachine:
         return addresses
 
     async def _ask_dns(self, seconds: float) -> None:
-        if (addresses := await self._resolve("api", seconds)) is not None:
+        if (addresses := await self.resolve("api", seconds)) is not None:
             self._note_token("DNS", "dns", is_accepted=bool(addresses))
             self._check_instances("DNS", addresses)
             self._shown["DNS"] = addresses
 
     async def _ask_dns_for_old_service(self, seconds: float) -> None:
         """Ask for a service of the first cluster. Later ones are not asked, so they cannot replace the stored item."""
-        if (self._dc.generation == 1 or self.is_restarted) and await self._resolve("only1", seconds):
+        if (self._dc.generation == 1 or self.is_restarted) and await self.resolve("only1", seconds):
             self._check_generation("DNS", "only1", 1)
 
     async def _read_uncached(self, name: str, target: str) -> None:

@@ -161,6 +161,8 @@ class OutagesWorld:
         dc = self._dc
         if "dns" in dc.revoked or dc.token_end < float("inf"):
             dc.client.ask("PUT", "/v1/agent/token/dns", {"Token": TOKEN}, {"X-Consul-Token": RECOVERY_TOKEN})
+            for _ in range(2):  # after rare failures, only successful lookups show the doctor that they have ended
+                dc.cluster.result(Deferred.fromCoroutine(self.machine.resolve("api", 1.0)))
 
     def _trace(self, line: str) -> None:
         self.transcript.add(self.clock.now, f"*> {line}")
