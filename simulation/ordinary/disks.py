@@ -22,7 +22,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.server import stores
 from txconsul.storage import file_writer
-from txconsul.storage.directory import DataDirectory
+from txconsul.storage.directory import DataDirectory, OpenDirectory
 from txconsul.storage.file_system import Files
 from txconsul.system import files as system_files
 
@@ -42,7 +42,7 @@ class SimulatedDisks:
         self.sync_seconds = 0.0
         self._rng = rng
         self._synced_seconds = 0.0
-        self._descriptors: dict[int, str] = {}
+        self._descriptors: dict[int, tuple[str, Files]] = {}
         self._directories: dict[Path, DataDirectory] = {}
 
     @contextmanager
@@ -52,7 +52,7 @@ class SimulatedDisks:
 
         def open_and_note(files: Files, path: str, flags: int) -> int:
             descriptor = open_file(files, path, flags)
-            self._descriptors[descriptor] = path
+            self._descriptors[descriptor] = path, files
             return descriptor
 
         def close_and_forget(files: Files, descriptor: int) -> None:
@@ -88,7 +88,11 @@ class SimulatedDisks:
         """Close the lock and the files of a data directory, as the end of its process does."""
         if directory in self._directories:
             self._directories.pop(directory).close()
-        for descriptor, path in [*self._descriptors.items()]:
+        # These close their own descriptors. Otherwise the cleanup of a killed agent could close them a second time.
+        for path, files in [*self._descriptors.values()]:
+            if isinstance(files, OpenDirectory) and Path(path).is_relative_to(directory):
+                files.release()
+        for descriptor, (path, _) in [*self._descriptors.items()]:
             if Path(path).is_relative_to(directory):
                 del self._descriptors[descriptor]
                 os.close(descriptor)
