@@ -365,7 +365,10 @@ def workloads() -> list[Workload]:
         _dns("consul", _SOA, "SOA"),
         _dns("server2.node.dc2.consul", _A, "A"),
         Workload("read a key of another datacenter", _far_read, only_reads=True),
-        _repeated("metrics at the server", lambda api, _: api.request("GET", "agent/metrics"), at_server=True),
+        # Right after its start, Consul can respond with "unsupported value: NaN". So keep this among the reads.
+        _repeated("metrics at the server", lambda api, _: api.request("GET", "agent/metrics"), at_server=True)._replace(
+            only_reads=True
+        ),
         _repeated(
             "metrics at the server, for Prometheus",
             lambda api, _: api.request("GET", "agent/metrics?format=prometheus"),
