@@ -428,7 +428,8 @@ def not_on_windows(what: str) -> str:
 def invalid_as(prefix: str) -> Iterator[None]:
     """
     Put C{prefix} and a colon before the text of an L{InvalidRequest} that the C{with} block raises. A L{ProviderFailed}
-    keeps its class, and any other subclass becomes a plain L{InvalidRequest}.
+    keeps its class, so that a login that fails with it is not counted as the client's mistake. Any other subclass
+    becomes a plain L{InvalidRequest}.
     """
     try:
         yield

@@ -126,8 +126,9 @@ class RequestResolver:
         """
         Return a new L{RouteCall} for an HTTP method and a target. For C{OPTIONS}, return the response itself.
 
-        The cache's key leaves out the name at the end of the path. So a cached call may be for another name, which is
-        then replaced in its target and its request record.
+        If the path ends in a name that needs neither decoding nor normalizing, the cache's key leaves out that name. So
+        the cached call may be for another name, which is then replaced in copies of its target and its request record.
+        Any other target is cached as a whole.
 
         @param context: holds the caller's ACL token, from the request's headers. If the query has C{?token}, the call
             gets a context with that token instead.
@@ -144,6 +145,7 @@ class RequestResolver:
         similar = self._cache.get(key)
         if similar is None:
             if name:
+                # _match_name has found the route's prefix already.
                 route, target, suffix = (
                     self._prefixes[prefix],
                     RequestTarget(prefix + name, parse_query(query[1:])),
@@ -324,8 +326,10 @@ def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | Non
     Return a function that splits a target into a route's prefix, a plain name and the query, such as C{/v1/kv/},
     C{colour} and C{?raw}.
 
-    A name is plain if it needs neither decoding nor normalizing. The function returns None for any other name. It also
-    returns None if the name starts like the rest of a longer route's path, since that route may apply.
+    A name is plain if it needs neither decoding nor normalizing. The function returns None for any other name.
+
+    It also returns None if a route with a longer path may apply. For example, C{/v1/acl/token/self} is a route of its
+    own, so after the prefix C{/v1/acl/token/} no name that starts with C{self} matches.
 
     @param paths: the paths of all routes.
     """
@@ -335,7 +339,7 @@ def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | Non
             # The paths that start with this prefix follow it directly in sorted order.
             longer = ordered[bisect(ordered, prefix) : bisect(ordered, prefix + b"\xff")]
             below = [path[len(prefix) :].rstrip(b"/") for path in longer]
-            # The pattern is the prefix without "/v1/", and a negative lookahead for each longer path.
+            # The pattern is the prefix without "/v1/", and a lookahead for each longer path: acl/token/(?!self).
             prefixes.append(re.escape(prefix[4:]) + b"".join(b"(?!%b)" % re.escape(name) for name in below))
     return re.compile(rb"(/v1/(?:%b))(%b)(\?.*|)" % (b"|".join(prefixes) or b"(?!)", PLAIN_NAME)).fullmatch
 
@@ -353,6 +357,7 @@ def _has_literal_slashes(route: Route, raw_path: bytes) -> bool:
     Return whether the request has the slashes of the route's path as real slashes, and not as C{%2F}. An escaped slash
     does not separate segments, so the route would not match.
     """
+    # A target that is a whole URL, such as http://host/path, is not checked.
     if raw_path.startswith(route.path) or raw_path[:1] != b"/":
         return True
     segments = route.path.rstrip(b"/").split(b"/")

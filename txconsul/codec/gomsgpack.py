@@ -218,8 +218,9 @@ def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     omitted = [f for f in wire_fields if f.omit_wire]
     if not omitted:
         return _compile(f"def f(r): return {{{always}}}", names)
-    # It then adds the other fields that are set, and sorts the keys again. A field that Consul 1.21 lacks (newer) has
-    # its own test for being empty, because an optional 0 counts as set there.
+    # It then adds the other fields that are set, and sorts the keys again. Most fields count as set if their
+    # value is true. A field that Consul 1.21 lacks (`newer`) is tested with `is_empty` instead, so that an explicit 0
+    # in an optional field is written.
     names |= {f"_empty_{f.attribute}": f.is_empty for f in omitted if f.newer}
     is_set = [f"not _empty_{f.attribute}(r.{f.attribute})" if f.newer else f"r.{f.attribute}" for f in omitted]
     any_is_set = " or ".join(is_set)
@@ -308,9 +309,9 @@ def _bind_converter(
 
     The converter starts as a stub, whose first call compiles the real function and replaces the stub with it.
 
-    A record that can contain its own class is decoded through L{LazyConverter}, which uses more of the stack for each
-    level. That is on purpose: Python's stack limits the nesting, and a leader must not accept deeper commands than
-    servers of earlier releases can decode.
+    A record that can contain its own class is decoded through L{LazyConverter}, on purpose: that costs an extra call
+    for each level of nesting. Python's stack limits how deeply a command can be nested. Servers of earlier releases
+    make this extra call, so without it a leader could accept a command that is too deep for them to decode.
 
     @param compile: L{to_wire} or L{from_wire}.
     """
@@ -388,13 +389,15 @@ def _decoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
     """
     if shape.kind in (Kind.SCALAR, Kind.BYTES):
         # Almost every value has the expected type; a function call for each would take half of the time.
-        # So the source checks the type and converts inline, and calls the function "refuse" only for other types.
-        wire, read, refuse = _READ[shape.of if shape.kind is Kind.SCALAR else bytes]
-        return f"({read.format(expression)} if type({expression}) is {wire} else {refuse}({expression}))"
+        # So the source checks the type and converts inline, and calls the fallback only for other types.
+        # The fallback raises BadMessage, except that it accepts an integer for a float.
+        wire, read, fallback = _READ[shape.of if shape.kind is Kind.SCALAR else bytes]
+        return f"({read.format(expression)} if type({expression}) is {wire} else {fallback}({expression}))"
     if shape.kind is Kind.ANY:
         return f"_any({expression})"
     if shape.kind is Kind.RECORD:
         return f"{_bind_converter(names, from_wire, shape.of)}({expression})"
+    # The shape is a list or a map. An item that is nil becomes the zero value of the items' type.
     zero = _bind_constant(names, _zero_value(shape.of))
     inner = f"({_decoder_source(shape.of, 'x', names)} if x is not None else {zero})"
     if shape.kind is Kind.LIST:

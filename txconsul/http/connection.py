@@ -124,7 +124,8 @@ class HTTPConnection:
     @ivar factory: has the application, and what all connections share. That includes the timeouts: C{handshaking} for
         TLS, C{slow_heads} and C{slow_bodies} for a request that arrives slowly, C{unread} for a client that does not
         read, C{half_closed} for a response after the client has closed its side, and C{lingering}. Its C{gone_clients}
-        decides what happens to the requests of a client that has closed.
+        decides what happens to the requests of a client that has closed. During an overload, it has them dropped at
+        once, since the client has probably given up.
     @ivar host: the client's address without port, for the connection limit; C{""} if it has none.
     @ivar http2_stream: the transport if it is a stream of HTTP/2, and otherwise None.
     @ivar is_stream: whether the transport is a stream of HTTP/2. This stays true after the stream has ended.
@@ -231,11 +232,12 @@ class HTTPConnection:
 
     def readConnectionLost(self) -> None:
         """
-        Handle that the client has closed its sending side. It may still be reading, so its running requests get a
-        limited time for their responses, unless the factory decides to drop them at once.
+        Handle a half-close: the client has closed its sending side. It may still be reading, so its running requests
+        get a limited time for their responses, unless C{factory.gone_clients} decides to drop them at once.
         """
         self._half_closed = True
         if self._ended:
+            # No more input can arrive, so there is no need to linger.
             self.transport.loseConnection()
             return
         if self._queue and self._drop_if(self._report_closed(self._ask_again)):
@@ -250,10 +252,11 @@ class HTTPConnection:
 
     def _report_closed(self, ask_again: Callable[[], object] | None = None) -> bool:
         """
-        Tell the factory how long each waiting request has waited before its client closed. Return whether the factory
-        wants all of them dropped. That is never so if one has its response already.
+        Report each unfinished request to C{factory.gone_clients}, with the time that the client waited before it
+        closed. Return whether all queued requests are to be dropped. The result is false if one has its response
+        already.
 
-        @param ask_again: a function that the factory may call later, to decide again.
+        @param ask_again: C{gone_clients} may call this later, if it detects an overload only after it has answered.
         """
         now, report = self.factory.clock.seconds(), self.factory.gone_clients.on_closed
         drops = [one.deferred is not None and report(one.request, now - one.started, ask_again) for one in self._queue]
@@ -261,12 +264,12 @@ class HTTPConnection:
 
     def _ask_again(self) -> None:
         """
-        Ask the factory once more whether to drop the waiting requests of a client that has closed, and abort the
-        connection if so.
+        Ask C{factory.gone_clients} once more whether to drop the waiting requests of a client that has closed, and
+        abort the connection if so.
         """
         report = self.factory.gone_clients.on_closed
         if self._queue:
-            # A waiting time of 0 tells the factory that the request was reported before.
+            # These requests were reported before. A waiting time of 0 keeps them from being counted twice.
             self._drop_if(all(slot.deferred is not None and report(slot.request, 0.0) for slot in self._queue))
 
     def _drop_if(self, are_abandoned: bool) -> bool:
@@ -313,6 +316,7 @@ class HTTPConnection:
     def resumeProducing(self) -> None:
         """Continue to send and read, because the client has read the transport's buffer."""
         self.paused = False
+        # pauseProducing has started the timeout `unread`. Stop it, and go back to `half_closed` if that applies.
         self._set_deadline(self.factory.half_closed if self._half_closed else None)
         self._advance()
 
@@ -620,6 +624,7 @@ class HTTPConnection:
         if self._stream is not None or (stream is not None and not self._closing and not self._reader.empty):
             self.wait_for_turn()
         elif self._closing or self._reader.empty or self.paused or self._is_queue_full():
+            # No further request can be served now, but the connection may have to close or to change its timeout.
             if not self._reader.empty or self._needs_decision():
                 self._decide_next_step(False)
         else:
@@ -729,7 +734,7 @@ class HTTPConnection:
             self.transport.abortConnection()
 
     def _finish(self) -> None:
-        """Close the connection after the last response, so that the client can still read that response."""
+        """Close the connection after its last response, in such a way that the client does not lose that response."""
         if self._ended:
             return
         self._ended = True
@@ -745,5 +750,6 @@ class HTTPConnection:
                 transport.loseWriteConnection()
             self._set_reading()
         else:
+            # The transport closes only when its buffer is sent, so limit the time for a client that does not read.
             self._set_deadline(self.factory.unread)
             transport.loseConnection()

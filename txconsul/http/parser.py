@@ -187,7 +187,7 @@ def _normalize_target(method: bytes, target: bytes) -> bytes:
     Return the path and query of a target that is a whole URL, such as C{http://host/path}. The target C{*} of
     C{OPTIONS} is returned unchanged.
 
-    @raise RequestUnreadable: the target is not valid for the method (RFC 9112, 3.2).
+    @raise RequestUnreadable: the method is C{CONNECT}, or the target is not valid for the method (RFC 9112, 3.2).
     """
     if method == b"CONNECT":
         raise RequestUnreadable(405)
@@ -418,7 +418,7 @@ class RequestReader:
             self._request.keep_alive = False
 
     def abandon(self) -> None:
-        """Stop reading: free all memory, and tell the sink of an incomplete body that it was abandoned."""
+        """Stop reading: free all memory, and call C{abandon} on the sink of an incomplete body."""
         request, self._request = self._request, None
         self._data = b""
         self._body = None
@@ -486,6 +486,7 @@ class RequestReader:
         if len(data) > self._rules.head_bytes_max:
             raise RequestUnreadable(431)
         # The last three bytes may begin the CRLF CRLF that ends the head, so they are searched again.
+        # The offset is at least 1, because 0 means "not scanned".
         self._scanned = max(len(data) - 3, 1)
         self._count(len(data))
         return None
@@ -513,7 +514,7 @@ class RequestReader:
             if limit > self._rules.held_max and request.sink is None:
                 self._rules.held_max = limit
         except Exception as error:  # any error: the application responds to it
-            # abandon() finds the sink through this attribute, and tells it that no body will come.
+            # abandon() must release the sink, and finds it through this attribute.
             self._request = request
             self.abandon()
             raise BodyRefused(request, error) from error
@@ -554,6 +555,7 @@ class RequestReader:
             return None
         data = self._data
         try:
+            # `at` is the offset after the bytes that were read, and `waiting` the Deferred of a busy sink, or None.
             at, done, self.waiting = body.take(data, self._at)
         except RequestUnreadable:
             self.abandon()

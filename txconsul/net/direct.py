@@ -256,6 +256,7 @@ class DirectNetwork:
         destination = parse_destination(description)
         if destination is None:
             if (target := parse_tcp(description)) is not None and target.is_name:
+                # It tries the name's addresses by calling this method again, with an IP address in the string.
                 return NameConnector(target, factory, self.resolve_all(target.host), self.connect, self.clock).connected
             return self._connect_by_endpoint(description, factory)
         attempt = ConnectionAttempt(destination, factory, self.clock, self._outgoing)
@@ -314,7 +315,7 @@ class DirectNetwork:
                 _log.warn("replacing socket {path}", path=path)
                 os.unlink(path)
             bind_unix(listener, path)
-            if "mode" in named:  # nobody can connect yet
+            if "mode" in named:  # set before listen(), so that no client can connect under the default mode
                 os.chmod(path, int(named["mode"], 8))
             listener.listen(int(named.get("backlog", BACKLOG)))
             return self._start_port(listener, factory, path)

@@ -1,5 +1,14 @@
 """
-C{/v1/catalog/} and C{/v1/health/}.
+The HTTP routes below C{/v1/catalog/} and C{/v1/health/}.
+
+A read is handled in three steps. First, an C{_of_} function makes a I{request record}, the argument of a method, from
+the I{target} (the path with the query). Its parameter C{rest} is the path after the route's own, such as the name of a
+service. The record is kept as C{call.prepared}. Second, the method is called. Third, a C{_render} function turns the
+method's result into the HTTP response.
+
+C{responses.view_response} converts the result's value with a given function, encodes it as JSON, and caches that JSON.
+A C{head} holds header lines of the response. C{map_rows} is like C{map}, but returns a list if there are only a few
+rows. Many rows are converted only while the response is sent.
 
 Source: Consul's documentation of the catalog and health HTTP APIs.
 """
@@ -93,7 +102,10 @@ def _render_services(api: API, call: RouteCall, result: ReadResponse[dict[str, l
 
 
 def _services_json(services: dict[str, list[str]]) -> PlainMap:
-    """Sort the services by name. Consul's servers send them in any order."""
+    """
+    Return the services with their tags, sorted by name, since Consul's servers send them in any order. A L{PlainMap} is
+    a dict whose values the JSON encoder need not convert.
+    """
     names = sorted(services)
     if names == [*services]:
         return PlainMap(services)
@@ -107,13 +119,17 @@ def _render_nodes(api: API, call: RouteCall, result: ReadResponse[Iterable[Node]
 def _rows_response(
     api: API, call: RouteCall, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
 ) -> HTTPResponse:
-    """Render a list of nodes or instances with C{to_json}. For another datacenter, WAN addresses may replace theirs."""
+    """
+    Render a list of nodes or instances, which C{to_json} prepares for JSON. With the setting C{translate_wan_addrs},
+    those of another datacenter are shown with their WAN addresses.
+    """
     to_json = translating_converter(api.settings, call.prepared.datacenter, to_json)
     return responses.view_response(api, call, result, to_json, _consistency_head(call, result))
 
 
 def _render_datacenters(api: API, call: RouteCall, result: object) -> HTTPResponse:
     """Render the names of the datacenters. This response has no index."""
+    # The method returns a bare list. The agent's cache wraps it, and adds the values for the headers X-Cache and Age.
     if type(result) is ReadResponse and result.cached is not None:
         return responses.json_value(api.settings, result.value, call.pretty, responses.cache_head(result.cached))
     return responses.json_value(api.settings, result, call.pretty)
@@ -153,17 +169,21 @@ def _render_health(api: API, call: RouteCall, result: ReadResponse) -> HTTPRespo
     """
     Render the instances of a service with their nodes and checks.
 
-    Consul serves blocking and cached health queries by streaming, and those responses differ in details: a header, null
-    for empty maps, and which mesh instances are listed. Where Consul would stream, this reproduces them.
+    Consul serves blocking and cached health queries by I{streaming}: from a copy that a gRPC stream keeps current. Such
+    a response has null for empty maps, and says C{streaming} in a header. For C{/v1/health/connect/} (C{connect} in the
+    request record), it lists only instances in the mesh, and applies C{?tag}. Where Consul would stream, this function
+    reproduces those differences.
     """
     head = _consistency_head(call, result)
     to_json = _HealthJSON(api.instances, _instance_json)
     if call.prepared.options is not DEFAULT and _uses_streaming(api, call):
+        # A client agent reports streaming only if it has really used it. A server always does, to match Consul.
         if result.streamed or api.settings.is_server:
             head = head.replace(_BLOCKING, _STREAMING)
         to_json = _HealthJSON(api.instances, _streamed_instance_json, call.prepared.connect)
         if call.prepared.connect and call.prepared.service_tags:
             tagged = [instance for instance in result.value if _has_tags(instance.service, call.prepared.service_tags)]
+            # The view has the cached JSON of the unfiltered list, so it must not be used.
             result = msgspec.structs.replace(result, value=tagged, view=None)
     if api.settings.translate_wan_addrs:
         return responses.view_response(
@@ -173,7 +193,11 @@ def _render_health(api: API, call: RouteCall, result: ReadResponse) -> HTTPRespo
 
 
 def _uses_streaming(api: API, call: RouteCall) -> bool:
-    """Return whether Consul would serve this health query by streaming, and not by a blocking query to a server."""
+    """
+    Return whether Consul would serve this health query by streaming, and not by a call to a server. It does so for
+    C{?index} and C{?cached} if the setting C{use_streaming_backend} is on, except with C{?near}, with
+    C{?merge-central-config}, or for ingress gateways.
+    """
     request = call.prepared
     return (
         (request.options.min_query_index > 0 or request.options.use_cache)
@@ -233,8 +257,8 @@ def _is_in_mesh(service: NodeService) -> bool:
 
 def _has_tags(service: NodeService, tags: Iterable[str]) -> bool:
     """
-    Return whether an instance in the mesh has all these tags, in any letter case. A terminating gateway always passes,
-    as in Consul, which applies this filter only to streamed responses.
+    Return whether an instance in the mesh has all these tags, in any letter case. As in Consul, the result for a
+    terminating gateway is always true.
     """
     service_tags = {tag.lower() for tag in service.tags or ()}
     return service.kind == "terminating-gateway" or all(tag.lower() in service_tags for tag in tags)
@@ -251,6 +275,7 @@ def _render_node(
             return None
         node, services = result.value
         services_json = map_rows(lambda item: (item[0], _service_json(api, call, item[1])), services.items())
+        # Members stands for a JSON object whose pairs are made only while it is encoded.
         return {
             "Node": with_wan_address(node) if uses_wan_addresses(api.settings, call.prepared.datacenter) else node,
             "Services": dict(services_json) if isinstance(services_json, list) else Members(services_json),
@@ -263,8 +288,10 @@ def _render_node_list(
     api: API, call: RouteCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
 ) -> HTTPResponse:
     """
-    Render a node with a list of its services. As a rule, the list is null if there are none; it is empty if a filter
-    was given, or if ACLs have hidden the services.
+    Render a node with a list of its services.
+
+    If there are no services to show, C{Services} is null. It is an empty list instead if the request has C{?filter}, as
+    in Consul, or if ACLs have hidden the node's services (C{result.hidden}).
     """
     node, services = result.value or (None, {})
     services_json = map_rows(lambda service: _service_json(api, call, service), services.values())
@@ -317,7 +344,10 @@ def _of_node_with_central_config(api: API, target: RequestTarget, rest: bytes) -
 
 
 def _of_service(api: API, target: RequestTarget, rest: bytes, must_be_passing: bool = False) -> ServiceSpecificRequest:
-    """Return the request record for a read of one service, from the query and the service's name in C{rest}."""
+    """
+    Return the request record for a read of one service, from the query and the service's name in C{rest}. The record's
+    C{source} is the node named by C{?near}: the instances are sorted by their distance from it.
+    """
     options, query = options_of(api, target), target.query
     return ServiceSpecificRequest(
         datacenter=datacenter(api, target),
@@ -353,6 +383,7 @@ def _of_health(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificR
     request = _of_service(api, target, rest, "passing" in query)
     if group:
         raise InvalidRequest("sameness groups are not supported in consul CE")
+    # A bare ?passing means true, which is set already. A value, as in ?passing=false, overrides that.
     if not (passing := target.get("passing")):
         return request
     try:
@@ -396,7 +427,15 @@ def _reads(
     cached: bool = False,
     rename: Rename[R] | None = None,
 ) -> dict[str, Action]:
-    """Return the actions of a route that has only C{GET}, which calls a read method; see L{reads} for the arguments."""
+    """
+    Return the actions of a route that has only C{GET}, which calls a read method.
+
+    @param prepare: makes the request record from the target.
+    @param tenancy: which of Consul Enterprise's C{?ns} and C{?partition} are refused, instead of ignored.
+    @param meta_on_error: whether an error response also has the headers of a read, such as C{X-Consul-Index}.
+    @param cached: whether C{?cached} uses the agent's cache.
+    @param rename: copies a request record for another name at the end of the path, which is faster than C{prepare}.
+    """
     return {"GET": reads(method, prepare, render, tenancy, meta_on_error, cached=cached, rename=rename)}
 
 
@@ -422,6 +461,7 @@ def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]
         deferred: Deferred[Any] = maybeDeferred(action.serve, api, call, request)
         return deferred.addErrback(_translate_stream_error)
 
+    # A variant replaces the action for requests that have its parameter, here ?cached.
     return {"GET": action._replace(variants=(("cached", action._replace(serve=serve_cached)),))}
 
 
@@ -431,6 +471,7 @@ def _translate_stream_error(failure: Failure) -> Failure:
     L{DatacenterUnreachable} are kept, since a server has returned them and they name the cause.
     """
     error = failure.value
+    # A RemoteError comes from another agent and has only a text, so its cause is recognized by that text.
     if (isinstance(error, Unavailable) and not isinstance(error, NoLeader | DatacenterUnreachable)) or (
         isinstance(error, RemoteError) and str(error).endswith(NoPathToDatacenter.text)
     ):
@@ -439,8 +480,13 @@ def _translate_stream_error(failure: Failure) -> Failure:
 
 
 def _register_request(api: API, call: RouteCall, request: Request) -> RegisterRequest:
-    """Decode the body of C{PUT /v1/catalog/register}, and refuse a proxy or gateway with an invalid port."""
-    record = _read_write_request(api, call, RegisterRequest, request.body, registration)
+    """
+    Decode the body of C{PUT /v1/catalog/register}, and refuse a sidecar proxy whose listeners have conflicting ports.
+
+    The method that registers the service accepts such a conflict, because agents must still be able to send their
+    stored registrations. If the service also breaks other rules (C{service_problem}), the method reports those instead.
+    """
+    record = _decode_write(api, call, RegisterRequest, request.body, registration)
     service = record.service
     if service is not None and service.kind and not service_problem(service) and (problem := port_problem(service)):
         raise BadRequest(f"Invalid proxy: {problem}")
@@ -448,23 +494,28 @@ def _register_request(api: API, call: RouteCall, request: Request) -> RegisterRe
 
 
 def _deregister_request(api: API, call: RouteCall, request: Request) -> DeregisterRequest:
-    return _read_write_request(api, call, DeregisterRequest, request.body, deregistration)
+    return _decode_write(api, call, DeregisterRequest, request.body, deregistration)
 
 
-def _read_write_request(
+def _decode_write(
     api: API,
     call: RouteCall,
     record: type[Change],
     body: bytes,
     change: Callable[[object], object] = responses.unchanged,
 ) -> Change:
-    """Decode the body of a catalog write. Its C{Datacenter} has priority over C{?dc}."""
+    """
+    Decode the JSON body of a catalog write as a record of the class C{record}. A C{Datacenter} in the body has priority
+    over C{?dc}.
+
+    @param change: adjusts the decoded JSON before it becomes a record, for example to accept other names for fields.
+    """
     request = read_body(record, body, change=change, explains_namespaces=True)
     return request if request.datacenter else msgspec.structs.replace(request, datacenter=datacenter(api, call.target))
 
 
 def _assign_vips(api: API, call: RouteCall, request: Request) -> AssignServiceManualVIPsRequest:
-    return _read_write_request(api, call, AssignServiceManualVIPsRequest, request.body)
+    return _decode_write(api, call, AssignServiceManualVIPsRequest, request.body)
 
 
 ROUTES = [
