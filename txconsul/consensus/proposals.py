@@ -89,7 +89,7 @@ class Proposals:
         Queue a command, and schedule an append if the batch need not wait any longer.
 
         @param data: the encoded command, for the log entry.
-        @param record: the same command before it was encoded.
+        @param record: the same command before it was encoded, so that this server need not decode it to apply it.
         @param waiter: gets the command's result by C{callback}, or its error by C{errback}.
         """
         is_first = not self._queued
@@ -97,7 +97,7 @@ class Proposals:
         self._bytes += len(data)
         if is_first:
             self._first_queued_at = self._seconds()
-        if len(self._queued) == self._group_size:
+        if len(self._queued) == self._group_size:  # all commands that were expected after the last sync have arrived
             self._end_wait()
         elif (is_first or self._bytes >= BATCH_BYTES) and self._is_due():
             self._schedule_drain()
@@ -117,6 +117,7 @@ class Proposals:
         queued, syncs = len(self._queued), self._measures.syncs
         # syncs[-1][1] is the duration of the last sync. After a very quick one, waiting costs more than it saves.
         if synced >= GROUP_MIN and queued < GROUP_MAX and syncs and syncs[-1][1] > _CHEAP_SYNC_SECONDS:
+            # Expect one new command for each synced one, in addition to those that are queued already.
             self._is_waiting, self._group_size = True, min(synced + queued, GROUP_MAX)
             self._wait_alarm.start(GROUP_SECONDS)
         elif queued:
@@ -140,8 +141,10 @@ class Proposals:
 
     def _is_due(self) -> bool:
         """
-        Return whether to append now: the log is synced and no more commands are awaited, the batch is large, or the
-        disk has refused entries.
+        Return whether to append the queued commands now.
+
+        Normally they wait until the log is synced and no more commands are expected. A large batch does not wait. On a
+        full disk no batch waits, since the log may stay unsynced for long; the core then refuses the commands at once.
         """
         log = self._core.log
         # log.durable is the index of the newest synced entry. log.refused_from is 0 unless the disk is full.
@@ -157,14 +160,14 @@ class Proposals:
             return
         commands, records, waiters = zip(*self._queued, strict=True)
         try:
-            first = self._core.propose_all(commands, self._seconds(), appended_at=self._wall())
+            first_index = self._core.propose_all(commands, self._seconds(), appended_at=self._wall())
         except (NoLeader, DiskFull) as error:
-            self.refuse(partial(type(error), *error.args))
+            self.refuse(partial(type(error), *error.args))  # each waiter gets its own copy of the error
             return
         self._queued, self._bytes = [], 0
         self._syncing += len(commands)
-        self._measures.record_dispatch(first, len(commands), self._first_queued_at)
-        self._applier.add_proposals(first, EntryType.COMMAND, commands, records, waiters)
+        self._measures.record_dispatch(first_index, len(commands), self._first_queued_at)
+        self._applier.add_proposals(first_index, EntryType.COMMAND, commands, records, waiters)
 
     def refuse(self, error: Callable[[], Exception]) -> None:
         """

@@ -198,7 +198,7 @@ class RaftRunner(ConsensusStatus):
             try:
                 self._start(await startup.run(bootstrap, recovery))
             except CancelledError:
-                if self._failure is not None:  # it has cancelled the start, and is the real reason
+                if self._failure is not None:  # a fatal error has cancelled the start, so report that error
                     self._failure.raiseException()
                 raise
 
@@ -290,9 +290,9 @@ class RaftRunner(ConsensusStatus):
                 raft.SendSnapshot: traffic.send,
                 raft.ReceiveSnapshot: traffic.expect,
             },
-            self._on_drained,
+            self._on_drained,  # called after each drain
             lambda failure: self._fail("driving the Raft core", failure),
-            self._proposals.append_if_due,
+            self._proposals.append_if_due,  # called before each drain
         )
         self._driver.drain()
 
@@ -314,6 +314,7 @@ class RaftRunner(ConsensusStatus):
             return
         self._stopped = True
         if self._starting is not None and not self._starting.called:
+            # Cancel the unfinished start. The errback keeps Twisted from logging that as an unhandled error.
             self._starting.addErrback(lambda _: None)
             self._starting.cancel()
         if self._driver is not None:
@@ -321,13 +322,13 @@ class RaftRunner(ConsensusStatus):
             self._durability.stop()
             self._snapshot_transfer.stop()
             self.core.stop(self._seconds())
-        led, self.is_leader = self.is_leader, False
+        was_leader, self.is_leader = self.is_leader, False
         self._applier.stop(LeadershipLost)
         self._reads.stop()
         if self._driver is not None:
             self._proposals.refuse(LeadershipLost)
             self._transfer.stop()
-        if led:
+        if was_leader:
             self._observers.notify(lambda observer: observer.role_changed(Role.STOPPED, self.core.term))
 
     def _fail(self, doing: str, failure: Failure) -> None:
@@ -354,6 +355,8 @@ class RaftRunner(ConsensusStatus):
     def receive(self, sender: str, message: raft.Message) -> None:
         """
         Pass a message from the server C{sender} to the core. The core's outputs are carried out at the end of the turn.
+
+        An C{AppendEntries} from the current leader also has that leader's commit index, which the backlog records.
         """
         if self._driver is None or self._stopped:
             return
@@ -367,8 +370,9 @@ class RaftRunner(ConsensusStatus):
         if type(message) is raft.AppendEntries and sender == core.leader and message.term == core.term:
             self._backlog.note_append(message, self._applier.applied, now)
             if self._durability.held_since is not None and self._caught_up:
-                # All outputs of the core wait while term and vote are written to disk, LeaderChanged among them.
-                # Report the leader now: forwarding requests to it is safe without that write.
+                # Term and vote are being written to disk. All outputs of the core wait for that, even LeaderChanged.
+                # Report the leader now, so that a stalled disk does not keep this server from forwarding requests.
+                # Forwarding is safe without that write.
                 self._on_leader_changed(raft.LeaderChanged(sender, core.leader_address))
 
     def receive_snapshot(self, sender: str, message: raft.InstallSnapshot) -> ISnapshotReceiver:
@@ -381,8 +385,9 @@ class RaftRunner(ConsensusStatus):
         if self._driver is None or self._stopped:
             return DiscardedSnapshot()
         self.receive(sender, message)
-        # The core asks for the snapshot with an output. That request is granted only while the snapshot is marked as
-        # offered, so the outputs are carried out now, and not at the end of the turn.
+        # If the core wants the snapshot, it has queued the output ReceiveSnapshot, whose handler creates the receiver.
+        # The caller needs that receiver now, so drain at once. offer() names the snapshot that is arriving during this
+        # drain. If the output is delayed beyond it, the bytes are discarded, and the handler refuses the snapshot.
         self._snapshot_transfer.offer(message)
         self._driver.drain()
         self._snapshot_transfer.offer(None)
@@ -427,15 +432,15 @@ class RaftRunner(ConsensusStatus):
         """
         Finish a drain: sync the entries that it has appended, and check the core's state.
 
-        If full disks prevent commits, fail the uncommitted proposals. When the commit index has caught up with the
-        leader's for the first time, tell the observers as soon as the entries up to it are applied.
+        If full disks prevent commits, fail the uncommitted proposals. When this server's commit index first reaches the
+        leader's, wait until the committed entries are applied, and then notify the observers that it has caught up.
         """
         self._durability.drained()
         if self.core.no_space:
             self._applier.give_up(self._applier.committed, NoSpaceAtOthers)
         if not self._caught_up and self.core.has_caught_up():
             self._caught_up = True
-            # This fails only when the server stops.
+            # This Deferred fails only when the server stops, so its error is ignored.
             self._reads.when_applied(self.core.commit_index).addCallbacks(self._on_caught_up, lambda _: None)
 
     def _on_applied(self) -> None:
@@ -480,13 +485,13 @@ class RaftRunner(ConsensusStatus):
         A server that cannot apply the log does not count as the leader even if it is elected, and transfers the
         leadership. A server that loses its leadership fails its uncommitted proposals.
         """
-        led, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applier.obstacle
+        was_leader, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applier.obstacle
         self._measures.record_role(output.role)
         if output.role is Role.LEADER and not self.is_leader:
             self._transfer.hand_over()
-        if led == self.is_leader:
+        if was_leader == self.is_leader:
             return
-        if led:
+        if was_leader:
             self.log.info("lost leadership in term {term}", term=output.term)
             self._applier.give_up(self._applier.committed, self._leadership_lost_error)
             self._proposals.refuse(NoLeader)
@@ -506,7 +511,7 @@ class RaftRunner(ConsensusStatus):
         leadership. During the start, such an entry is fatal.
         """
         obstacle = self.obstacle
-        if self._driver is None:  # the start needs the state of the whole log
+        if self._driver is None:  # still starting, and the start waits until this entry is applied
             self._fail("applying the log", Failure(UnknownCommand(obstacle)))
             return
         self.log.error(

@@ -1,7 +1,7 @@
 """
 The Twisted protocols by which the members of a gossip pool communicate: UDP packets and, for whole states, streams. A
 stream is a TCP connection for one request, and at most one response. In a I{push/pull}, two members exchange their
-whole state, the list of all members, over a stream.
+whole state, the list of all members, over a stream. A I{join} is the push/pull by which a member enters the pool.
 
 The "node" here is the pool's core, an object without I/O that decides what to send. These protocols only carry its
 messages. A function that returns C{Steps} is a generator for long work: at each C{yield}, the reactor may do other
@@ -152,17 +152,17 @@ class GossipProtocol(DatagramProtocol):
         # In an endpoint description, the colons of an IPv6 address must be escaped.
         quoted = host.replace(":", r"\:")
         for tries_left in reversed(range(_PORT_TRIES if requested_port == 0 else 1)):
-            streams = yield self._network.listen(f"tcp:{requested_port}:interface={quoted}", StreamFactory(self))
-            port: int = requested_port or streams.getHost().port
+            tcp_port = yield self._network.listen(f"tcp:{requested_port}:interface={quoted}", StreamFactory(self))
+            port: int = requested_port or tcp_port.getHost().port
             try:
-                packets = yield self._network.datagrams(f"udp:{port}:interface={quoted}", self)
+                udp_port = yield self._network.datagrams(f"udp:{port}:interface={quoted}", self)
             except CannotListenError:
-                yield streams.stopListening()
+                yield tcp_port.stopListening()
                 if not tries_left:
                     raise
                 continue
-            self._listening = [streams, packets]
-            # Each is the transport itself if it provides that interface, and otherwise None.
+            self._listening = [tcp_port, udp_port]
+            # datagrams() has set self.transport. Adapting it returns None unless it provides the optional interface.
             self.queues = IQueuedDatagramTransport(self.transport, None)
             self.by_name = IMemberTransport(self.transport, None)
             break
@@ -196,7 +196,7 @@ class GossipProtocol(DatagramProtocol):
         Decrypt and decode a packet, and pass each of its messages to the node. An invalid packet is logged and dropped.
         """
         node, (host, port) = self._pool.node, addr[:2]
-        if node is None:
+        if node is None:  # the pool creates the node only after the ports are open
             return
         self.counts["udp.received"] += len(datagram)
         try:
@@ -220,7 +220,8 @@ class GossipProtocol(DatagramProtocol):
                 damage=printable(damage),
             )
         sender, now = (addr_of(host), port), self.clock.seconds()
-        # The seconds that packets from and to this sender have waited in the queues of their connection.
+        # If packets travel over a connection, they wait in its queues. The node subtracts these seconds from the
+        # round-trip times that it measures.
         queued = 0.0 if self.queues is None else self.queues.queueing_delay((host, port))
         for message in opened.messages:
             # Alive announces a member. It is accepted only from the networks in which members are allowed.
@@ -265,7 +266,7 @@ class GossipProtocol(DatagramProtocol):
         reactor. The first slice runs at once, and is enough for a small pool.
         """
         work = self._slices.result(steps)
-        if isinstance(work, Deferred):
+        if isinstance(work, Deferred):  # the first slice was not enough
             self._running.add(work)
             work.addBoth(self._on_work_done, work)
 
@@ -395,7 +396,7 @@ class GossipStream(TimeoutMixin, Protocol):
         self._owner = owner
         self._reader = StreamReader(owner.wrapping)
         self._received = self._bytes = 0
-        #: A long message has arrived completely, and is being decoded.
+        #: Whether bytes are being decoded. That takes more than one turn only for a long message that is complete.
         self._is_reading = False
         # TimeoutMixin schedules its timeout with this.
         self.callLater = owner.clock.callLater  # type: ignore[assignment, method-assign]
@@ -434,7 +435,8 @@ class GossipStream(TimeoutMixin, Protocol):
 
     def _allow_time_for(self, data: bytes) -> None:
         """
-        Extend the stream's time limit for the bytes transferred, since a large pool's state takes long on a slow link.
+        Count transferred bytes, and extend the stream's time limit by the time that all its bytes need on a slow link.
+        Otherwise the state of a large pool could not arrive in time. An extension of up to one second is skipped.
         """
         self._bytes += len(data)
         # SLOWEST_RATE is the bytes per second of the slowest supported link. timeOut is None once the timeout is off.
@@ -537,7 +539,8 @@ class OutgoingStream(GossipStream):
 
     def _read_response(self, data: bytes) -> Steps[None]:
         """Decode received bytes. When the response is complete, report it and close the connection."""
-        # If this request is a join, further joins wait meanwhile: they would only fetch the same state again.
+        # Report the start and the end of the decoding to turns. While the response to a join is being read, it delays
+        # this node's other joins, which would only fetch the same state again.
         self._owner.turns.reading(self._request)
         try:
             response = yield from self.read(data)

@@ -137,7 +137,7 @@ class RaftCore(Elections, Follower):
                 self._emit(TransferFailed(leadership.transfer.to))
                 leadership.transfer = None
             leadership.wake(now)
-            self._leave_slow_disk(leadership, now)
+            self._check_own_disk(leadership, now)
         elif now >= self._election_at and self.role is not Role.STOPPED:
             self._election_timeout(now)
 
@@ -146,12 +146,12 @@ class RaftCore(Elections, Follower):
         Return whether this leader should step down because it cannot serve reads.
 
         Reads wait until the entry C{reads_from} is committed, and full disks can prevent that. The leader waits for
-        disk space until C{give_up_at}. After that, another server should try, whose shorter log may not need such a
-        commit.
+        disk space until the time C{give_up_at}. After that, another server should try: a new leader whose log has no
+        uncommitted write can serve reads without committing anything.
         """
         return now >= leadership.space.give_up_at and self.log.commit < leadership.reads_from
 
-    def _leave_slow_disk(self, leadership: Leadership, now: float) -> None:
+    def _check_own_disk(self, leadership: Leadership, now: float) -> None:
         """
         React to a leader's disk that seems stalled or full: append an entry that tests the disk, or transfer the
         leadership to another server. L{txconsul.raft.slow_disk} decides which, if either.
@@ -175,9 +175,10 @@ class RaftCore(Elections, Follower):
         out in this order. A leader first adds the messages that are due for its followers.
         """
         if self._leadership is not None:
-            # While this server's disk is full, or is being tested for a stall, each reply may decide a handover.
+            # This server's disk is full, or has entries to sync. Check it now, and not only in wake(): a follower's
+            # reply may just have shown that the other servers are ahead of this disk.
             if self._leadership.space.refusals or self._leadership.disk.is_waiting:
-                self._leave_slow_disk(self._leadership, self._now)
+                self._check_own_disk(self._leadership, self._now)
             self._leadership.flush(self._now)
         # Add the output that stores the newly appended entries.
         self._emit_persist()
@@ -224,7 +225,7 @@ class RaftCore(Elections, Follower):
         Append an empty entry. When it is applied, all entries before it are applied too.
 
         @return: its index.
-        @raise NoLeader: as L{propose}.
+        @raise NoLeader: this server is not the leader, is transferring its leadership, or restores a user's snapshot.
         """
         self._require_leadership()
         self._now = now
@@ -279,8 +280,8 @@ class RaftCore(Elections, Follower):
 
     def follower_delays(self, now: float) -> list[float]:
         """
-        Return, for each voting follower, the seconds that this leader waits for its replies. The pause between
-        heartbeats does not count.
+        Return the response time of each voting follower, in seconds: how long its last reply took or, if that is
+        longer, how long its next reply has been outstanding. The list is empty if this server does not lead.
         """
         progress = [] if self._leadership is None else self._leadership.progress.values()
         return [follower.delay(now) for follower in progress if self.members.is_voter(follower.id)]
@@ -372,7 +373,8 @@ class RaftCore(Elections, Follower):
             raise Unavailable("another configuration change is not committed yet")
         configuration = change(self.members.latest)
         voters = changes.voters_of(configuration)
-        # If only followers have full disks, a change is allowed whose new voters have enough space to commit it.
+        # Refuse the change if this leader's own disk is full. If the followers' full disks prevent commits, allow it
+        # only if a majority of the voters in the new configuration has space.
         if leadership.space.refusals or (self.no_space and not leadership.has_space_for(voters, now)):
             raise DiskFull
         self._now = now
@@ -406,7 +408,9 @@ class RaftCore(Elections, Follower):
         @param index: the index in the user's snapshot.
         @return: index and term under which to store it as this server's newest snapshot. The index is higher than all
             in the log, so every follower receives it as a snapshot.
-        @raise NoLeader, Unavailable, DiskFull: as L{add_voter}.
+        @raise NoLeader: this server is not the leader, or accepts no proposals now.
+        @raise Unavailable: a membership change, or the first entry of this term, is not committed yet.
+        @raise DiskFull: too many servers have a full disk.
         """
         leadership = self._require_space()
         if self._change_under_way(leadership):
@@ -510,7 +514,8 @@ class RaftCore(Elections, Follower):
         leadership = self._require_leadership()
         if leadership.space.is_lacking:
             raise DiskFull
-        if leadership.space.refusals:  # another server may take over
+        # This leader's disk is full, but another server may take over. Unlike DiskFull, NoLeader makes callers retry.
+        if leadership.space.refusals:
             raise NoLeader(f"{NoLeader.text}: {NO_SPACE}")
         return leadership
 
@@ -533,7 +538,8 @@ class RaftCore(Elections, Follower):
                 leadership.space.refusals = 0
             self._advance_commit(now)
         else:
-            # The leader may have reported these entries as committed before they were durable here.
+            # _known_commit is the newest index that the leader has reported as committed. This server's own commit
+            # index follows it only as far as the entries are durable here.
             self._commit_to(self._known_commit, now)
 
     def persist_failed(self, index: int, now: float) -> None:
@@ -547,7 +553,7 @@ class RaftCore(Elections, Follower):
 
         A leader without followers has sent nothing, so it drops the entries, and reports that with L{Dropped}. But it
         keeps them while a membership change is uncommitted, since removed followers may have received that change. It
-        also keeps them while the first entry of its term is uncommitted.
+        also keeps them while the first entry of its term is uncommitted, since it must not lose that entry.
         """
         self._now = now
         index = max(index, self.log.durable)
@@ -558,6 +564,8 @@ class RaftCore(Elections, Follower):
             self._truncate(index)
         elif leadership.progress or self._change_under_way(leadership):
             self.log.keep_refused(index)
+            # Schedule the retry. is_election says that the term's first entry was refused. That entry may use the log's
+            # reserve of disk space, so its first retry comes at once.
             leadership.space.refused(now, is_election=index < leadership.term_start)
         else:
             leadership.space.refusals = 0
@@ -651,7 +659,7 @@ class RaftCore(Elections, Follower):
             leadership.snapshot_installed(progress, message.last_log_index)
             self._advance_commit(now)
         elif message.term == self.term:
-            # Note the refusal, if the follower still waits for a snapshot. The next attempt then uses a newer
-            # snapshot, which includes an entry of this term.
+            # Note the refusal, if the follower still waits for a snapshot. The next attempt then uses a snapshot that
+            # includes an entry of this term, since a follower whose own snapshot contradicts this log accepts no other.
             progress.has_refused_snapshot = progress.mode is Mode.SNAPSHOT
             self.snapshot_failed(sender, now)

@@ -10,8 +10,9 @@ crash at any moment leaves either the log before or the log after the change.
 Rule 3: the state in memory (C{first}, C{last}, the tail, the terms) is the log as the caller sees it; L{LogIndex} is
 the log as it is on the disk. They differ by the batch that is being written and the next one.
 
-Rule 4: the end of each segment is a reserve, so that a few essential writes succeed even on a full disk. Only
-L{SegmentLog.append_reserved} and cuts use it. A cut is a truncation (of the newest entries) or a reset (of all).
+Rule 4: the preallocated space at the end of each segment is a I{reserve}, so that the writes of an election succeed
+even on a full disk. Only L{SegmentLog.append_reserved} and cuts use it. A I{cut} is a truncation (of the newest
+entries) or a reset (of all).
 
 Sources: Raft (Ongaro and Ousterhout, 2014) 5.3 for the requirements; the format is specific to txconsul,
 docs/internals/storage.md.
@@ -57,14 +58,13 @@ from txconsul.storage.segment_reading import READ_BYTES_MAX, StoredEntries, loca
 TAIL_BYTES_MAX = 8 * 1024 * 1024
 #: The most entries taken at once, so that a call that needs a few does not copy a long tail.
 _SLICE_ENTRIES_MAX = 1024
-#: Zeros that are written ahead of small batches. The first write to a preallocated block changes the file's metadata,
-#: which doubles the time of a sync. With these, only one sync in many pays that.
+#: How much of the space after a small batch is filled with zeros, so that the next batches sync faster.
 _ZEROS_AHEAD_BYTES = 128 * 1024
 _SMALL_BATCH_BYTES = _ZEROS_AHEAD_BYTES // 4
 #: A segment is this many times as large as its reserve.
 _RESERVE_RATIO = 16
 #: Bytes after the first batch of a segment that is created although the disk has no space for one of the usual size.
-_SPARE_BYTES = 32 * 1024
+_SMALL_RESERVE_BYTES = 32 * 1024
 
 
 class _Flight(msgspec.Struct):
@@ -115,6 +115,8 @@ class SegmentLog:
     @ivar _refusing: the segment in which a write has just failed for lack of space, although it is preallocated.
     @ivar _broken: the text of the error after which nothing may be written any more, or None.
     @ivar _closing: the Deferreds that wait for L{close}; None until it is called.
+    @ivar _zeros_end: the offset up to which the last segment's free space is filled with zeros. A batch that overwrites
+        zeros syncs faster than one in space that is only preallocated. Used only in the log's thread.
     @ivar _reading: the segment that is open for reading, and its file descriptor; or None.
     @ivar _counts: the counters for the metrics.
     """
@@ -136,15 +138,16 @@ class SegmentLog:
         repair: Repair = repair_now,
     ) -> None:
         """
-        Read the existing log; an incomplete last batch is removed.
+        Open the log in a directory, and read the existing segments.
 
         @param directory: it must exist; the log uses only its own file names in it.
         @param worker: a thread for this log alone (L{DiskThread}); closed with the log.
         @param background: deletes old segments and serves L{read_entries}, so that no batch waits for that. The caller
-            closes it after the log. By default, C{worker} does this too.
+            closes it after the log. By default, C{worker} does this work too.
         @param salt: returns a given number of random bytes, for the checksums of a new segment.
-        @param repair: is called with the function that removes an incomplete batch, which must run before the first
-            write.
+        @param repair: gets a function that cleans up after a crash, for example by removing an incomplete last batch.
+            By default, that function runs at once. A server postpones it until it has checked the stored data, so that
+            a refused start changes no files. The cleanup must be done before the first write to the log.
         @raise Corrupt: the log has damage that no crash can cause; the message has the file and the offset.
         """
         self._directory = directory
@@ -183,13 +186,14 @@ class SegmentLog:
         self._broken: str | None = None
         self._closing: list[Deferred[None]] | None = None
         self._released = False  # whether the files and the thread are closing or closed
-        self._ended_already = False  # whether the thread has ended
+        self._has_thread_ended = False  # whether the thread has ended
         self._write_descriptor: int | None = None  # of the last segment; used only in the thread
-        self._zeros_end = 0  # of the zeros written ahead in that segment; used only in the thread
+        self._zeros_end = 0
         self._reading: tuple[Segment, int] | None = None
-        # closes the file descriptor that _reserve_descriptor holds
-        self._release_spare: Callable[[], object] = lambda: None
-        self._reserve_descriptor()
+        # A failed read stops the server. So the log holds a spare file descriptor, and closes it just before it opens a
+        # segment for reading. That open then succeeds even if the process has reached its limit of open files.
+        self._close_spare_descriptor: Callable[[], object] = lambda: None
+        self._open_spare_descriptor()
         self._to_delete: list[str] = []  # files to delete, the oldest first; used only in the background thread
 
     # ---- the log as the caller sees it ----
@@ -207,11 +211,11 @@ class SegmentLog:
         first, newest = entries[0].index, entries[-1]
         if first < 1 or (self.last and first != self.last + 1) or newest.index != first + len(entries) - 1:
             raise GapInLog(f"entries {first} to {newest.index} after {self.last}")
-        before = len(self._lengths)
-        encode_frames(entries, self._parts, self._lengths)
-        if not before:
+        pending_before = len(self._lengths)
+        encode_frames(entries, self._parts, self._lengths)  # appends to both lists
+        if not pending_before:
             self._pending_first = first
-        self._tail.append(entries, self._lengths[before:])
+        self._tail.append(entries, self._lengths[pending_before:])
         if not self.last:
             self.first = first
             self._terms.truncate(0)
@@ -225,9 +229,9 @@ class SegmentLog:
         Append entries that may use the reserve at the end of a segment. A batch is written as a whole, so it uses the
         reserve only if all of its entries were appended this way.
         """
-        before = len(self._lengths)
+        pending_before = len(self._lengths)
         self.append(entries)
-        if self._reserved_count == before:
+        if self._reserved_count == pending_before:
             self._reserved_count = len(self._lengths)
 
     def entry(self, index: int) -> Entry:
@@ -261,8 +265,8 @@ class SegmentLog:
 
     def read_entries(self, low: int, high: int) -> Deferred[list[Entry]]:
         """
-        Return a Deferred of the entries from C{low} to before C{high}. Older entries are read in the background thread.
-        That thread also deletes segments, so no file disappears during the read.
+        Return a Deferred of the entries from C{low} to before C{high}. Entries that are not in memory are read in
+        the background thread. Segments are deleted in the same thread, so a deletion cannot overtake the read.
         """
         self._check_writable()
         self._check_in_log(low)
@@ -340,7 +344,8 @@ class SegmentLog:
     def _forget_after(self, index: int) -> None:
         """Remove the entries after C{index} from the state in memory. The files do not change."""
         if index < self.first:
-            index = 0  # the tail may still have entries that were compacted
+            # No entry remains. Empty the tail completely, since it may still cache compacted entries below self.first.
+            index = 0
             self.first = self.last = 0
         self._tail.truncate(index)
         self._terms.truncate(index)
@@ -363,15 +368,16 @@ class SegmentLog:
         if not old:
             return
         if self._reading is not None and self._reading[0] in old:
-            self._stop_reading()
-            self._reserve_descriptor()
+            self._close_read_descriptors()
+            self._open_spare_descriptor()
         self._counts.head_truncations += sum([len(segment.offsets) for segment in old])
-        newest = max(segment.last for segment in old)
-        if newest >= self.first > 0:
-            if newest >= self.last:
+        newest_deleted = max(segment.last for segment in old)
+        # The log in memory changes only if it still has some of the deleted entries. After a cut, it may have none.
+        if newest_deleted >= self.first > 0:
+            if newest_deleted >= self.last:
                 self._forget_after(0)
             else:
-                self.first = newest + 1
+                self.first = newest_deleted + 1
                 self._terms.drop_before(self.first)
         self._background.run(self._unlink, [segment.path for segment in old]).addErrback(
             lambda failure: self.log.warn("Cannot delete old log segments: {reason}", reason=failure.value)
@@ -397,7 +403,7 @@ class SegmentLog:
             self._start()
         elif pending:
             self._waiters.append(done)
-        else:
+        else:  # the batch that is being written has all the changes
             self._flight.waiters.append(done)
         return done
 
@@ -409,7 +415,7 @@ class SegmentLog:
         segments = self._index.segments
         size = batch_bytes(self._lengths)
         active = segments[-1] if segments else None
-        header = b""
+        header = b""  # of a new segment; it stays empty if the batch fits into the last one
         # A batch may use the reserve if all its entries may, or if it has only a cut.
         is_reserved = self._reserved_count == len(self._lengths)
         if active is None or not self._fits(active, size, is_reserved=is_reserved):
@@ -418,14 +424,15 @@ class SegmentLog:
             capacity = max(self._segment_bytes, BATCHES_FROM + size + self._reserve_bytes)
             segment = Segment(path, sequence, self._salt(8), capacity)
             # The header records where the previous segment ends, so that recovery notices if that is cut short.
-            end = 0 if active is None else active.end
-            header = encode_segment_header(SegmentHeader(sequence, segment.salt, self._number + 1, end))
+            previous_end = 0 if active is None else active.end
+            header = encode_segment_header(SegmentHeader(sequence, segment.salt, self._number + 1, previous_end))
         else:
             segment = active
         first = self._pending_first if self._lengths else 0
         waiters, self._waiters = self._waiters, []
         end = segment.end + size
         flight = _Flight(segment, bool(header), self._cut, first, len(self._lengths), waiters, sum(self._lengths), end)
+        # The terms of the batch's first and last entry.
         terms = (self._terms.term(first), self._terms.term(first + flight.count - 1)) if first else (0, 0)
         data, flight.offsets = encode_batch(
             self._parts, self._lengths, terms, first, self._cut, self._number + 1, segment.salt, segment.end
@@ -441,8 +448,8 @@ class SegmentLog:
         """
         Return whether a batch of C{size} bytes fits into the rest of a segment.
 
-        @param is_reserved: whether the batch may use the reserve. Such a batch avoids a segment that has just refused a
-            write, so that it is tried in a new file.
+        @param is_reserved: whether the batch may use the reserve. If the last write to this segment has failed
+            for lack of space, such a batch counts as not fitting, so that it is tried in a new file.
         """
         if is_reserved:
             return segment.end + size <= segment.capacity and segment is not self._refusing
@@ -521,15 +528,15 @@ class SegmentLog:
             return
         if not self._released:
             self._released = True
-            self._stop_reading()
+            self._close_read_descriptors()
             self._worker.run(self._close_write_descriptor)
             self._worker.close().addBoth(self._on_worker_closed)
-        elif self._ended_already:
+        elif self._has_thread_ended:  # close() was called again on a closed log
             self._on_worker_closed(None)
 
     def _on_worker_closed(self, _: object) -> None:
         """Fire the Deferreds of L{close}, now that the thread has ended."""
-        self._ended_already = True
+        self._has_thread_ended = True
         assert self._closing is not None
         closing, self._closing = self._closing, []
         for closed in closing:
@@ -545,7 +552,7 @@ class SegmentLog:
         try:
             self._create(segment, data)
         except DiskFull:
-            segment.capacity = len(data) + min(_SPARE_BYTES, self._reserve_bytes)
+            segment.capacity = len(data) + min(_SMALL_RESERVE_BYTES, self._reserve_bytes)
             self._create(segment, data)
 
     def _create(self, segment: Segment, data: bytes) -> None:
@@ -588,8 +595,8 @@ class SegmentLog:
         """
         Append one batch to a segment's file, and sync it.
 
-        The first write to a preallocated block changes the file's metadata, which doubles the time of a sync. So zeros
-        are written ahead of a small batch, up to the offset C{_zeros_end}, and the next batches are spared that cost.
+        The first write to a preallocated block changes the file's metadata, which doubles the time of a sync. So the
+        space after a small batch is filled with zeros. The next batches overwrite these, and do not have that cost.
         """
         files = self._files
         with DiskErrors(segment.path):
@@ -597,7 +604,7 @@ class SegmentLog:
                 self._write_descriptor = files.open(segment.path, os.O_RDWR)
             end = segment.end + len(data)
             if end > self._zeros_end and len(data) <= _SMALL_BATCH_BYTES:
-                # The zeros come first: if they fail, no complete batch must be left on the disk.
+                # Write the zeros first. Otherwise their failure would leave a complete batch that is reported as lost.
                 self._zeros_end = min(end + _ZEROS_AHEAD_BYTES, segment.capacity)
                 write_all(files, self._write_descriptor, bytes(self._zeros_end - end), end)
             write_all(files, self._write_descriptor, data, segment.end)
@@ -629,7 +636,8 @@ class SegmentLog:
         """
         segment = self._index.find(low)
         if self._reading is None or self._reading[0] is not segment:
-            self._stop_reading()
+            self._close_read_descriptors()
+            # With is_lost, every OSError becomes DiskFailed, which is fatal.
             with DiskErrors(segment.path, is_lost=True):
                 self._reading = segment, self._files.open(segment.path, os.O_RDONLY)
         return self._locate(low, high, bytes_max).read(self._files, self._reading[1])
@@ -641,17 +649,18 @@ class SegmentLog:
         self._counts.log_entry_bytes_read += place.size
         return place
 
-    def _reserve_descriptor(self) -> None:
+    def _open_spare_descriptor(self) -> None:
         """
-        Hold a spare file descriptor, which is closed just before a segment is opened for reading. Otherwise that open
-        could fail because the process has no descriptors left, and a failed read stops the server.
+        Open C{/dev/null} to hold a spare file descriptor. Closing it later lets the log open a segment for reading,
+        even if the process has reached its limit of open files.
         """
         with suppress(OSError):
-            self._release_spare = finalize(self, os.close, os.open(os.devnull, os.O_RDONLY))
+            # Calling the finalizer closes the descriptor, at most once. Collecting the log as garbage does so too.
+            self._close_spare_descriptor = finalize(self, os.close, os.open(os.devnull, os.O_RDONLY))
 
-    def _stop_reading(self) -> None:
+    def _close_read_descriptors(self) -> None:
         """Close the spare file descriptor, and the segment file that is open for reading."""
-        self._release_spare()
+        self._close_spare_descriptor()
         if self._reading is not None:
             self._files.close(self._reading[1])
             self._reading = None

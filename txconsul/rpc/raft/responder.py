@@ -66,7 +66,7 @@ class RaftResponder(TimeoutMixin, Protocol):
     connection as one for Raft.
 
     The I{consensus module} is the object that runs Raft in this server. The protocol is registered as the producer of
-    its own transport, so Twisted tells it when the other side does not read its responses.
+    its own transport, so Twisted calls L{pauseProducing} when the other side does not read its responses.
 
     @ivar _raft: the Raft transport, which all Raft connections of this server share.
     @ivar _requests: the parser. Its C{held} is the size of an incomplete request, and its C{snapshot_left} the number
@@ -130,16 +130,16 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     def _limit_incomplete(self) -> None:
         """
-        Count the bytes of an incomplete request against the memory limit for incomplete requests, and restart the
-        timeout for its rest.
+        Charge the buffered bytes of an incomplete request to the memory limit that all Raft connections share, or
+        release the bytes that are no longer buffered. Restart the timeout if more of a request or snapshot must follow.
 
         @raise BadRaft: the memory limit is exceeded.
         """
         raft, held = self._raft, self._requests.held
-        more, self._held = held - self._held, held
-        if more < 0:
-            raft.held.give(self._host, -more)
-        elif more and not raft.held.take(self._host, more):
+        growth, self._held = held - self._held, held
+        if growth < 0:
+            raft.held.give(self._host, -growth)
+        elif growth and not raft.held.take(self._host, growth):
             raise BadRaft("too much data in incomplete requests")
         self.setTimeout(SILENCE_SECONDS if held or self._requests.snapshot_left else None)
 
@@ -261,13 +261,16 @@ class RaftResponder(TimeoutMixin, Protocol):
         message = replace(message, round=number)
         if isinstance(message, InstallSnapshot):
             self._receiver = consensus.receive_snapshot(sender, message)
-            if not message.size:
+            if not message.size:  # no snapshot data will follow
                 self._finish_snapshot()
         else:
             consensus.receive(sender, message)
 
     def _on_snapshot_data(self, data: bytes) -> None:
-        """Write a piece of a snapshot to its receiver, and stop reading while the disk is behind."""
+        """
+        Write a piece of a snapshot to its receiver. If the disk is behind, the receiver returns a Deferred, and reading
+        pauses until that fires. A snapshot whose request got an error at once has no receiver, and is discarded.
+        """
         receiver = self._receiver
         if receiver is not None and (wait := receiver.write(data)) is not None:
             self._waits_for_disk = True
@@ -314,8 +317,8 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     def _flush(self) -> None:
         """
-        Send the available responses, in order. While a snapshot is being received, nothing is sent, since its sender
-        does not read.
+        Send the available responses, in order. While a snapshot is being received, nothing is sent, since the leader
+        reads no response until it has sent the whole snapshot.
         """
         slots = self._slots
         ready: list[bytes] = []
