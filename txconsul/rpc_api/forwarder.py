@@ -1,6 +1,10 @@
 """
 Forward requests to other servers as RPC calls.
 
+The I{router} knows the servers and the order in which to use them. It I{suspects} a server that does not respond. A
+call I{stalls} if its connection is silent for too long: its Deferred then fails with L{CallStalled}, but the call goes
+on, and the error's attribute C{response} is a Deferred of its later outcome.
+
 Source: docs/internals/wire/rpc.md, section 4.
 """
 
@@ -140,9 +144,11 @@ class Forwarder:
         @param hold_timeout: seconds for which a server may hold a request while it has no leader.
         @param do_long: runs long work in steps, as L{txconsul.scheduling.time_slices.TimeSlicer.result};
             without it, long replies are decoded at once.
-        @param count_rows: see L{ResultCache}.
-        @param on_plain_call: is called with the Deferred and the server of each call that is not a blocking query.
-        @param on_old_response: gets a server that knows a leader, but whose response is older than L{OLD_SECONDS}.
+        @param count_rows: called with the number of rows that were added to a long cached result.
+        @param on_plain_call: called with the Deferred and the server of each call that is not a blocking query, so that
+            slow servers are noticed.
+        @param on_old_response: called with a server that knows a leader, but has served a stale read from a state that
+            may be more than L{OLD_SECONDS} behind the leader's.
         """
         self._calls = calls
         self._on_plain_call = on_plain_call
@@ -179,6 +185,9 @@ class Forwarder:
         A request for another datacenter tries that datacenter's other servers if the first fails, and may wait until
         one is reachable. A request that came by RPC is forwarded unchanged if the server can read it, and its reply is
         returned as a L{RawReply}.
+
+        @param where: whether the request goes to the leader, to any server of this datacenter, or to another
+            datacenter.
         """
         router = self._router
         try:
@@ -274,11 +283,13 @@ class Forwarder:
         self, failure: Failure, tried: set[str], method: str, request: Any, context: Context, started: float
     ) -> object:
         """
-        Continue a blocking query at another local server, if the server that got it has no path to its destination.
-        Other requests fail instead, so that their clients learn at once that a datacenter is down.
+        Continue a blocking query at another local server, if the server that got it has no path to the leader or
+        datacenter that the query needs. Other requests fail instead, so that their clients learn at once that a
+        datacenter is down.
 
         @param tried: the names of the servers that have had the query.
         """
+        # If the server had no path, _on_failure has already made the router choose an alternative.
         server = self._router.alternatives.get(self._destination(method, request))
         if server is None or server.name in tried:
             return failure
@@ -312,36 +323,39 @@ class Forwarder:
         if self._last is None or self._last[0] is not server:
             self._last = server, self._peer_of(server)
         peer, framed = self._last[1], FEATURE in server.flags
-        row = CALLED.get(method)
-        if row is None:
+        rpc_method = CALLED.get(method)
+        if rpc_method is None:  # the method is not an RPC call
             snapshot_call = self._snapshot_calls.get(method)
             if snapshot_call is None:
                 raise errors.NoLeader()  # only the leader itself can serve it
-            sized = SIZED_SNAPSHOTS in server.flags
+            sized = SIZED_SNAPSHOTS in server.flags  # the server needs no half-close to find an archive's end
             archive = request.archive
             position = 0 if archive is None else archive.tell()
-            sent = self._send_apart(
+            sent = self._run_outside_pool(
                 server, method, request, partial(snapshot_call, peer, request, context.token, sized)
             )
             return sent if archive is None else sent.addErrback(_rewind, archive, position)
         if not framed and self._call_by_grpc is not None and method in _BY_GRPC:
             return self._send_by_grpc(server, method, request, context)
-        name, read = row.wire_name, None
+        name, read = rpc_method.wire_name, None
         if type(context) is Relayed:
+            # Another agent has sent the request, so its bytes are passed on. A body in txconsul's encoding (`typed`) is
+            # converted to Consul's if the server does not support the former, or if the body is too long for a frame.
             name, body = context.method, context.body
             if context.typed and not (framed and len(body) <= BODY_BYTES_MAX):
                 form = SERVED[name].request
                 body = form.encode(*form.decode_typed(body)[:2])
         elif framed:
+            # The validator identifies the last result that this agent has, so the server can leave out unchanged parts.
             if reply := cached_reply(method):
                 read = self.results.start(reply, method, request, context.token)
-            body = row.request.encode_typed(request, context.token, b"" if read is None else read.validator)
+            body = rpc_method.request.encode_typed(request, context.token, b"" if read is None else read.validator)
         else:
-            body = row.request.encode(request, context.token)
+            body = rpc_method.request.encode(request, context.token)
         timeout, options = self._timeout(request), getattr(request, "options", None)
         blocks = options is not None and options.min_query_index > 0 and is_read(METHODS[method], request)
         response = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX, blocks)
-        decode, arguments = _raw_reply if type(context) is Relayed else self._decode_reply, (row, request, read)
+        decode, arguments = _raw_reply if type(context) is Relayed else self._decode_reply, (rpc_method, request, read)
         response.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
         if not framed and method == transfer_leader.name:
             response.addErrback(self._transfer_by_grpc, server, request, context)
@@ -357,24 +371,29 @@ class Forwarder:
         If that server is in this datacenter, a write goes on waiting. A read fails, so that the door repeats it: only
         the door knows whether this server has become the leader. For another datacenter, the caller gets the
         L{CallStalled}, and can try another server.
+
+        @param decode: decodes the reply if it still comes.
+        @param arguments: what C{decode} gets after the reply's body. The first two are the L{RPCMethod} and the
+            request.
         """
         error, method, request = failure.value, arguments[0].name, arguments[1]
         if not isinstance(error, CallStalled):
             return self._on_failure(failure, server, method, request)
-        rest = error.response
+        late_reply = error.response
         is_remote = server.datacenter != self._router.datacenter
         if not is_remote and is_read(METHODS[method], request):
-            _discard(rest)
+            _discard(late_reply)
             lost = Failure(errors.CallLost("the server does not respond: EOF"))
             return self._on_failure(lost, server, method, request)
-        rest.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
-        return failure if is_remote else rest
+        late_reply.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
+        return failure if is_remote else late_reply
 
-    def _send_apart(
+    def _run_outside_pool(
         self, server: RoutableServer, method: str, request: Record, start: Callable[[], Deferred[Any]]
     ) -> Deferred[Any]:
         """
-        Run an operation that has a connection of its own, such as a snapshot or a gRPC call.
+        Run a snapshot transfer or a gRPC call, which does not use the pool of RPC connections, and return a Deferred of
+        its result.
 
         A server of another datacenter is pinged meanwhile, to notice if it goes silent. A write begins only after that
         server has answered a ping, so that another server can still get the write if it does not.
@@ -405,14 +424,15 @@ class Forwarder:
     def _send_by_grpc(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[object]:
         """Send a request by gRPC, for the methods that Consul's servers do not offer by RPC."""
         assert self._call_by_grpc is not None
-        if request.datacenter not in ("", server.datacenter):  # the messages have no field for it
+        # These gRPC messages cannot name a datacenter, so the server would run the request in its own.
+        if request.datacenter not in ("", server.datacenter):
             raise errors.InvalidRequest(
                 f"Server {server.name} cannot pass this request on to another datacenter. Send it to an agent there."
             )
         start = partial(
             self._call_by_grpc, self._peer_of(server), method, request, context.token, self._timeout(request)
         )
-        return self._send_apart(server, method, request, start)
+        return self._run_outside_pool(server, method, request, start)
 
     def _transfer_by_grpc(self, failure: Failure, server: RoutableServer, request: Record, context: Context) -> object:
         """
@@ -427,36 +447,41 @@ class Forwarder:
 
     def ask(self, server: RoutableServer, method: str, request: Record, token: str = "") -> Deferred[Any]:
         """
-        Send a request to a given server, without retries.
+        Send a request to a given server, and return a Deferred of the decoded response.
 
-        @param server: one of the router's.
-        @return: as L{send}, but errors do not name the server.
+        There are no retries, and a failure is not recorded with the router. An error that the server returns stays an
+        L{errors.RemoteError} with the server's text, and is not translated to a more specific class. If the call
+        stalls, the Deferred goes on waiting until the response comes or the call fails.
         """
-        row = CALLED[method]
-        response: Deferred[bytes] = self._call_once(server, row, request, token).addErrback(_keep_waiting)
-        return response.addCallback(self._decode_reply, row, request)
+        rpc_method = CALLED[method]
+        response: Deferred[bytes] = self._call_once(server, rpc_method, request, token).addErrback(_wait_if_stalled)
+        return response.addCallback(self._decode_reply, rpc_method, request)
 
-    def _call_once(self, server: RoutableServer, row: RPCMethod, request: Record, token: str) -> Deferred[bytes]:
+    def _call_once(self, server: RoutableServer, rpc_method: RPCMethod, request: Record, token: str) -> Deferred[bytes]:
         peer, framed = self._peer_of(server), FEATURE in server.flags
-        body = (row.request.encode_typed if framed else row.request.encode)(request, token)
-        return self._calls.call(peer, row.wire_name, body, self.call_timeout, framed and len(body) <= BODY_BYTES_MAX)
+        body = (rpc_method.request.encode_typed if framed else rpc_method.request.encode)(request, token)
+        return self._calls.call(
+            peer, rpc_method.wire_name, body, self.call_timeout, framed and len(body) <= BODY_BYTES_MAX
+        )
 
-    def _decode_reply(self, body: bytes, row: RPCMethod, request: Record, read: PendingRead | None = None) -> object:
+    def _decode_reply(
+        self, body: bytes, rpc_method: RPCMethod, request: Record, read: PendingRead | None = None
+    ) -> object:
         """
         Decode the reply of an RPC call. A long reply is decoded in time slices, and the result is then a Deferred.
 
         @param read: set if this agent has cached an earlier result, whose unchanged parts the server may have left out.
         """
-        form = row.reply
+        form = rpc_method.reply
         try:
             if read is not None and body[:1] == CHUNKS_MARK:
                 decoded = read.decode(body)
-                return decoded if isinstance(decoded, ReadResponse) else self._do_long(_checked(decoded, row))
+                return decoded if isinstance(decoded, ReadResponse) else self._do_long(_checked(decoded, rpc_method))
             if len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
-                return self._do_long(_checked(form.decode_in_steps(body), row))
+                return self._do_long(_checked(form.decode_in_steps(body), rpc_method))
             return form.decode(body, request)
         except BadMessage as error:
-            raise _unreadable_reply(row, error) from None
+            raise _unreadable_reply(rpc_method, error) from None
 
     def _choose_server(self, where: NextHop, method: str, request: Any) -> RoutableServer:
         """
@@ -465,6 +490,7 @@ class Forwarder:
         """
         router = self._router
         if where is _SERVER:
+            # There is an alternative if the usual server has failed to pass such a request on.
             if router.alternatives and (alternative := router.alternatives.get(self._destination(method, request))):
                 return alternative
             return router.reader(request.options.allow_stale) if METHODS[method].reads_state else router.local()
@@ -485,7 +511,10 @@ class Forwarder:
         return leader
 
     def _timeout(self, request: Record) -> float:
-        """Return a call's timeout in seconds. For a blocking query, that is its wait plus the hold timeout."""
+        """
+        Return a call's timeout in seconds. For a blocking query, that is its wait time plus the time for which a server
+        may hold a request while it has no leader.
+        """
         options = getattr(request, "options", None)
         if options is None or options.min_query_index <= 0:
             return self.call_timeout
@@ -493,8 +522,11 @@ class Forwarder:
 
     def _on_failure(self, failure: Failure, server: RoutableServer, method: str, request: Record) -> Failure:
         """
-        Return a call's error with the prefix that Consul gives it. If the error shows that the server cannot serve such
-        requests now, later calls prefer another server.
+        Return a call's error with the prefix that Consul gives it, and with a server's error text translated to the
+        matching exception class.
+
+        If a local server could not pass the request on, only later calls for the same destination avoid that server.
+        If a server is unreachable or cannot serve requests now, all later calls prefer another one.
         """
         error = failure.value
         self._failures.add()
@@ -502,6 +534,7 @@ class Forwarder:
             translated = error_from_message(HOP + str(error))
             has_failed = isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost)
             destination = self._destination(method, request)
+            # If the request is for another datacenter, the cause may lie there, and not in the local server.
             lacks_path = is_without_path(str(translated)) or (has_failed and destination.datacenter)
             if lacks_path and server.datacenter == self._router.datacenter:
                 self._avoid(server, destination, translated)
@@ -547,9 +580,9 @@ class Forwarder:
             )
 
 
-def _keep_waiting(failure: Failure) -> Any:
-    """Wait for the response of a stalled call."""
-    return failure.value.response.addErrback(_keep_waiting) if isinstance(failure.value, CallStalled) else failure
+def _wait_if_stalled(failure: Failure) -> Any:
+    """If a call has only stalled, return the Deferred of its later outcome. Return any other failure unchanged."""
+    return failure.value.response.addErrback(_wait_if_stalled) if isinstance(failure.value, CallStalled) else failure
 
 
 def _discard(call: Deferred[Any]) -> None:
@@ -580,16 +613,16 @@ def _rewind(failure: Failure, archive: BinaryIO, position: int) -> Failure:
     return failure
 
 
-def _unreadable_reply(row: RPCMethod, error: Exception) -> errors.PeerMisbehaved:
-    return errors.PeerMisbehaved(f"a reply to {row.wire_name} cannot be read: {error}")
+def _unreadable_reply(rpc_method: RPCMethod, error: Exception) -> errors.PeerMisbehaved:
+    return errors.PeerMisbehaved(f"a reply to {rpc_method.wire_name} cannot be read: {error}")
 
 
-def _checked(decoding: Steps[object], row: RPCMethod) -> Steps[object]:
+def _checked(decoding: Steps[object], rpc_method: RPCMethod) -> Steps[object]:
     """Run the steps that decode a reply, and raise L{errors.PeerMisbehaved} if the reply is malformed."""
     try:
         return (yield from decoding)
     except (BadMessage, RecursionError) as error:  # a record may contain one of its own class
-        raise _unreadable_reply(row, error) from None
+        raise _unreadable_reply(rpc_method, error) from None
 
 
 def _without_filtered_flag(response: object) -> object:
@@ -602,5 +635,5 @@ def _without_filtered_flag(response: object) -> object:
     return replace(response, value=value, hidden=False)
 
 
-def _raw_reply(body: bytes, row: RPCMethod, request: Record, read: None) -> RawReply:
+def _raw_reply(body: bytes, rpc_method: RPCMethod, request: Record, read: None) -> RawReply:
     return RawReply(body)

@@ -62,7 +62,7 @@ if TYPE_CHECKING:
 
 
 def reopen_log(log_file: LogFile | None, worker: Worker) -> None:
-    """Reopen C{log_file}, which may have been moved. An error is logged."""
+    """Reopen C{log_file} in the worker thread, since it may have been rotated. An error is logged."""
     if log_file is not None and not log_file.awaits_reopening:
         log_file.awaits_reopening = True
         worker.run(log_file.reopen).addErrback(
@@ -71,7 +71,22 @@ def reopen_log(log_file: LogFile | None, worker: Worker) -> None:
 
 
 class Agent(ReportingMultiService):
-    """One agent, as a Twisted service. The groups in L{txconsul.agent.lifecycle.parts} describe its attributes."""
+    """
+    One agent, as a Twisted service.
+
+    Its parts are built in groups, by the modules of L{txconsul.agent.lifecycle.parts}. The public attributes are
+    mostly shortcuts to these parts.
+
+    @ivar _basic: the parts that need no other agents, such as the clock, the metrics and the data directory.
+    @ivar _cluster: the parts that reach other agents: TLS, transports, gossip, and connections to servers.
+    @ivar _requests: the delegate with its door, and the agent cache.
+    @ivar _local_parts: the parts that run the agent's own services and checks, and write them to the catalog.
+    @ivar _serving: the HTTP API and the ports for clients.
+    @ivar _protection: warns if security settings differ from those of earlier starts. None without a data directory.
+    @ivar _certificate: gets the agent's certificate from the servers, with C{auto_encrypt} or C{auto_config}.
+    @ivar secured_parts: the additional parts in a secured cluster, where each agent has a key and a certificate of its
+        own. None in any other cluster.
+    """
 
     _log = Logger("txconsul.agent")
     _is_stopping = False
@@ -104,6 +119,8 @@ class Agent(ReportingMultiService):
         """
         super().__init__()
         clock = network.clock
+        # If a server has lost its Raft data, restrict() turns `bootstrap` off, so that it founds no second cluster.
+        # A reload is compared with the configuration as it was read.
         as_read = configuration
         earlier = EarlierStarts(configuration, stores, secured) if configuration.data_dir else None
         configuration = configuration if earlier is None else earlier.restrict(configuration)
@@ -161,9 +178,11 @@ class Agent(ReportingMultiService):
                 basic, cluster, requests, local, self.reloading, received, self._certificate_users
             )
         elif self.tls.is_mutual and not configuration.server:
+            # This agent has certificate files, but must also accept agents whose certificates the servers have issued.
             MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, clock).setServiceParent(self)
         if configuration.connect.enable_mesh_gateway_wan_federation:
             cluster.federate_by_gateways(self.server.store, local.check_environment.start)
+        # The cursors record what each watch has last reported to its handler.
         cursors = Cursors(configuration.data_dir or None, basic.file_writer)
         self._watchers = Watchers(cursors, partial(self._make_watcher, cursors))
         self._watchers.change(configured_watches(configuration.watches))
@@ -246,11 +265,12 @@ class Agent(ReportingMultiService):
     def _reloadable(self) -> list[Part]:
         """
         Return the steps of a reload, in their order. Each is a function that gets the new configuration, may refuse it,
-        and returns a function that applies the change.
+        and returns a function that applies the change. C{at_once} makes a step that has nothing to check beforehand.
         """
         parts = [
             self._keep_secured,
-            # This is the first change, since a definition may still be refused when it is applied.
+            # Services and checks change first. A definition can still be refused while it is applied, and the other
+            # settings must then stay as they are.
             at_once(
                 lambda configuration: self._local_parts.registrations.loader.reload_in_steps(
                     configuration.services, configuration.checks
@@ -323,9 +343,10 @@ class Agent(ReportingMultiService):
         the background.
         """
         configuration = self._configuration
+        # begin() prepares the process and returns its limit of open files, from which the ports get connection limits.
         self._basic.network.divide(self._basic.environment.begin())
         self._pid_file.write()
-        self._basic.compare_files()
+        self._basic.compare_files()  # checks whether a file that the agent needs was deleted
         if configuration.telemetry.enable_host_metrics:
             self._basic.disk_usage.refresh()
         for warning in configuration.warnings:
@@ -354,7 +375,7 @@ class Agent(ReportingMultiService):
         It first waits for the stored data, the gossip pools and, if the cluster issues one, the agent's certificate.
         """
         if not self._configuration.telemetry.retry_failed_connection:
-            await self._basic.telemetry.connect()
+            await self._basic.telemetry.connect()  # so an unreachable metrics sink fails the start
         await self._basic.stored.when_loaded()
         await self.pools.when_open()
         if self._certificate is not None:
@@ -363,18 +384,20 @@ class Agent(ReportingMultiService):
             return
         configuration = self.reloading.current
         self._local_parts.registrations.loader.load(configuration.services, configuration.checks)
+        # From now on, stored data that no registered service needs is deleted.
         self._basic.stored.follow_services(lambda id: self.local.service(id) is not None)
         self._loaded.callback(None)
         await self.listeners.open()
         if self.secured_parts is not None:
             await self.secured_parts.on_listening()
-        self._basic.cache_budget.measure()
+        self._basic.cache_budget.measure()  # publishes the metrics of the caches, which all exist by now
         if self.running:
             joins = configured_joins(
                 self._configuration,
                 self.pools,
                 self._basic.network,
                 self._local_parts.check_environment.start,
+                # A client agent, or a read replica that has not joined yet, cannot know, and so assumes a leader.
                 has_leader=lambda: (
                     not configuration.server or self.pools.waits_as_replica or self.server.context.status.leader_known
                 ),
@@ -388,7 +411,8 @@ class Agent(ReportingMultiService):
                 rng=Random(f"{self._basic.stores.node_id} search"),
             )
             joins.setServiceParent(self)
-            if len(self.stored):  # its services can start without any server
+            # With stored data, the agent's services can start without a server, so systemd need not wait for one.
+            if len(self.stored):
                 self._basic.environment.notify("READY=1")
             self.listening.callback(None)
 
@@ -428,7 +452,7 @@ class Agent(ReportingMultiService):
                 await self.secured.flush()
         finally:
             await self._cluster.services.stop()
-            if self._starting is not None:
+            if self._starting is not None:  # only a start writes the PID file
                 self._pid_file.remove()
             await self._basic.stores.close()
         self._log.info("Stopped")

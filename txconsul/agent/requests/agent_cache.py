@@ -1,8 +1,9 @@
 """
 The agent cache: one shared entry for each distinct request, however many clients send it.
 
-It wraps an L{ICaller} and is one itself, so that servers and clients use it alike. Its decisions are made
-in L{txconsul.caching.core}; here are the clock, the door, and the clients that wait.
+The core, L{txconsul.caching.core}, makes the decisions. This module connects it with the clock, the door and the
+waiting clients. A I{fetch} is the call through the door that fills or refreshes an entry. A client agent also I{stores}
+the responses that its services and DNS need in its data directory, so that it can restart while no server responds.
 """
 
 from __future__ import annotations
@@ -87,8 +88,7 @@ class AgentCache:
     """
     Serves reads that allow it (C{options.use_cache}) from the cache, and passes on everything else.
 
-    @ivar counts: see L{Cache}.
-    @ivar on_unavailable: called with the datacenter of each fetch that has failed without a refusal.
+    @ivar on_unavailable: called with the datacenter of each failed fetch, unless a server has refused the request.
     """
 
     _log = Logger("txconsul.cache")
@@ -182,6 +182,9 @@ class AgentCache:
         """
         Serve a call from the cache if its method and options allow that. Otherwise pass it to the door.
 
+        A prepared query can sort its result by the distance from the client's address, C{source.ip}. For such a
+        request, L{read_for_client} uses one entry for all clients, and adds one per address only if the query sorts so.
+
         @return: for a method whose responses are cached, a L{ReadResponse} with its C{cached} status, or a Deferred of
             one.
         """
@@ -204,8 +207,9 @@ class AgentCache:
         options = request.options
         key: tuple[str, bytes, str] | tuple[str, bytes, str, int] = self._key(method, request, context.token)
         is_for_proxy, is_for_dns = context.source == PROXY_SOURCE, context.source == DNS_SOURCE
+        # A budget of 0 switches the caches off, except for the data of proxies and the CA's root certificates.
         if not (self._budget.bytes_max or is_for_proxy or self._is_roots(method, request)):
-            key = (*key[:3], next(self._numbers))  # caches are off, so no other request shares the entry
+            key = (*key[:3], next(self._numbers))  # a unique key, so that no other request shares the entry
         elif fallback_after is None and (is_for_dns or context.source == intentions.AUTHORIZE_SOURCE):
             self._keep(key[:3], request, is_for_dns)
         elif type(request) is ServiceSpecificRequest and request.connect and not is_for_proxy:
@@ -213,30 +217,33 @@ class AgentCache:
         cached = self._core.ask(
             key,
             kind,
-            (method, request, Context(token=context.token, source=CACHE_SOURCE)),
-            cache_options(kind, options, waits_for_rate=not is_for_dns),
+            (method, request, Context(token=context.token, source=CACHE_SOURCE)),  # becomes entry.request
+            cache_options(kind, options, waits_for_rate=not is_for_dns),  # DNS does not wait for the fetch rate limit
             self._clock.seconds(),
-            ENTRY_BYTES + 4 * (len(key[1]) + len(context.token)),
+            ENTRY_BYTES + 4 * (len(key[1]) + len(context.token)),  # the estimated size of a new entry
             is_for_proxy,
         )
         if type(cached) is CachedResponse:
-            if not kind.refreshes:  # it may have scheduled a fetch
+            if not kind.refreshes:  # the core may have scheduled a fetch to replace an outdated response
                 self._driver.schedule_drain()
             return _cached_response(cached)
         assert isinstance(cached, WaitingRequest)
         entry = cached.entry
-        if entry.on_removed is None:
+        if entry.on_removed is None:  # only a new entry lacks this callback
             self._on_new_entry(entry)
         waiting = self._wait(cached, options, fallback_after)
         self._driver.drain()
         return waiting
 
     def keep_for(self, service_id: str, token: str, method: str, request: ReadRequest) -> None:
-        """Store the responses to a read in the data directory, for as long as a service is registered."""
+        """
+        Record that the local service C{service_id} needs a read, as a proxy needs the reads for its configuration. The
+        latest response to that read is then stored on disk for as long as the service is registered.
+        """
         if self._stored is not None and method in self._kinds:
             key = self._key(method, request, token)
-            if self._stored.responses.add_owner(service_id, key):
-                self._store_present(key)
+            if self._stored.responses.add_owner(service_id, key):  # true if newly needed, and not yet on disk
+                self._refetch_for_storing(key)
 
     def stop_keeping(self, service_id: str, method: str, request: ReadRequest) -> None:
         """Undo L{keep_for}, for all tokens of the service."""
@@ -246,7 +253,7 @@ class AgentCache:
     def release(self, token: str, method: str, request: ReadRequest) -> None:
         """
         Remove the entry of a read that a proxy no longer needs, so that it is no longer refreshed. The entry stays if
-        DNS or a waiting request needs it, or while no server responds.
+        DNS or a waiting request needs it, if all tokens share it, or while no server responds.
         """
         if method not in self._kinds:
             return
@@ -328,9 +335,10 @@ class AgentCache:
         return bool(entry.index) and self._is_roots(*entry.request[:2])
 
     def _is_roots(self, method: str, request: Any) -> bool:
-        """Return whether this is the plain request for the CA's roots. Clients could make endless variants."""
+        """Return whether a request asks for the CA's root certificates, and names nothing but a datacenter."""
         if method != ca.roots.name:
             return False
+        # The entry of such a request is never evicted. Variants do not count, since clients can make any number.
         return self._key(method, request, "") == self._key(method, type(request)(datacenter=request.datacenter), "")
 
     def _on_new_entry(self, entry: CacheEntry) -> None:
@@ -355,15 +363,15 @@ class AgentCache:
         if self._stored is not None:
             responses = self._stored.responses
             if responses.add_dns_request(key) if is_for_dns else responses.add_authorization(key, request):
-                self._store_present(key)
+                self._refetch_for_storing(key)
 
     def _keep_upstream(self, key: ResponseKey) -> None:
         """Mark a mesh-native service's request for an upstream's instances, so that its responses are stored."""
         if self._stored is not None and self._stored.responses.add_upstream(key):
-            self._store_present(key)
+            self._refetch_for_storing(key)
 
-    def _store_present(self, key: Hashable) -> None:
-        """Fetch an entry again, to store it on disk, if its response came before it was marked for storing."""
+    def _refetch_for_storing(self, key: Hashable) -> None:
+        """Fetch an entry again if it already has a server's response, since only a fetch writes a response to disk."""
         entry = self._core.entry(key)
         if entry is not None and entry.index and not entry.is_stored:
             self._refetch(entry)
@@ -402,7 +410,8 @@ class AgentCache:
     ) -> Deferred[ReadResponse[object]]:
         """
         Start the timeout of a request that waits for its entry, and return the Deferred of its response. The wait is
-        short if the caller has a fallback, or if an outdated response is only being revalidated.
+        short if a restore of a snapshot has lowered the entry's index below the request's, if the caller has a
+        fallback, or if the entry has an outdated response that the request can get instead.
         """
         seconds = FIRST_VALUE_SECONDS
         if options.min_query_index:
@@ -434,7 +443,7 @@ class AgentCache:
         token = entry.request[2].token
         if self._has_expired(token) or (self._stored is not None and self._stored.responses.has_expired(token)):
             self._core.remove(entry, ACLNotFound())
-        self._refetch(entry)
+        self._refetch(entry)  # does nothing for a removed entry
 
     def _refetch(self, entry: CacheEntry) -> None:
         self._core.refetch(entry, self._clock.seconds())
@@ -443,9 +452,7 @@ class AgentCache:
     # ---- the core's outputs ----
 
     def _fetch(self, fetch: Fetch) -> None:
-        """
-        Send the read that fills or refreshes an entry. It is a blocking query if the core has given a minimum index.
-        """
+        """Send the read that fills or refreshes an entry. It is a blocking query if the core has given an index."""
         method, request, context = fetch.entry.request
         seconds = SHORT_FETCH_SECONDS if fetch.is_short else FETCH_SECONDS
         options = QueryOptions(
@@ -477,11 +484,11 @@ class AgentCache:
 
     def _with_view(self, entry: CacheEntry, response: ReadResponse[object]) -> tuple[ReadResponse[object], int]:
         """Return a response as it is cached, and its size. A collection gets a L{View} to share its JSON."""
-        if response.streamed:  # its instances and their JSON count for the subscription, whose watches share them
+        if response.streamed:  # it is from a subscription of HealthStreams, which already counts its size
             return response, 0
         view, size = None, memory_size(response.value) if response.view is None else response.view.size
         if isinstance(response.value, Sized):
-            # Its renderings are shared, and dropped with it.
+            # Each rendering that is later added to the view increases the size of the entry.
             view = View(response.value, partial(self._on_growth, ref(entry)), self._budget)
         return msgspec.structs.replace(response, view=view), size
 
@@ -489,11 +496,11 @@ class AgentCache:
         """Pass a fetched response to the core, which stores it and decides which waiting requests get it."""
         response, size = self._with_view(fetch.entry, as_response(result))
         entry, now = fetch.entry, self._clock.seconds()
-        # Changed permissions and a restore may leave the index as it is.
+        # Changed permissions or a restore of a snapshot can change a response without changing its index.
         before = entry.value
         is_changed = isinstance(before, ReadResponse) and _is_amended(before, response)
         if entry.kind.poll_seconds and isinstance(before, ReadResponse) and before.value == response.value:
-            self._core.on_same_value(entry, fetch.number, response.index)
+            self._core.on_same_value(entry, fetch.number, response.index)  # may delay the next fetch
         self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
         self._driver.drain()
 
@@ -517,7 +524,8 @@ class AgentCache:
         if not is_refusal(error, fetch.entry):
             self.on_unavailable(getattr(fetch.entry.request[1], "datacenter", ""))
         last = fetch.entry.value
-        if isinstance(last, ReadResponse) and last.streamed and not fetch.entry.failures:  # its subscription has ended
+        if isinstance(last, ReadResponse) and last.streamed and not fetch.entry.failures:
+            # The subscription that counted the size of this response has ended, so the entry counts it from now on.
             assert last.view is not None
             last.view.on_growth = partial(self._on_growth, ref(fetch.entry))
             self._core.on_growth(fetch.entry, last, memory_size(last.value) + last.view.size)

@@ -49,7 +49,7 @@ _EARLY_SECONDS = 1.0
 class QueryCoalescer:
     """
     A L{RequestForwarder} in front of another one. Blocking reads that differ only in their wait time and index share
-    one call. Everything else, and what another agent forwarded, continues unchanged.
+    one call. All other requests, and those that another agent has sent, go to the next forwarder unchanged.
     """
 
     def __init__(
@@ -100,7 +100,7 @@ class QueryCoalescer:
         key = (where, method, request_bytes(shared_request), context.token)
         waiter = self._core.ask(key, (where, method, shared_request, context), options.min_query_index, now + wait)
         waiter.client = client = _Client(self, waiter)
-        # A server adds a random part to the wait, so this must be longer.
+        # A server lengthens the wait by a random amount. The client's timeout includes the largest such amount.
         self._deadlines.add(client, blocking_seconds(options, self._default_query_time, self._max_query_time))
         self._driver.schedule_drain()
         return client.response
@@ -150,9 +150,8 @@ class QueryCoalescer:
                 waiting.callback(response)
             return
         if response.view is None and isinstance(response.value, list | tuple | dict):
-            response = replace(
-                response, view=View(response.value, lambda view, size: None, self._budget)
-            )  # its renderings are shared
+            # The view keeps the value's JSON, so that it is encoded once for all clients.
+            response = replace(response, view=View(response.value, lambda view, size: None, self._budget))
 
         def steps() -> Steps[None]:
             for waiting in _take_deferreds(output.waiters):
@@ -176,6 +175,9 @@ class QueryCoalescer:
     def _on_response(self, response: ReadResponse[object], query: SendQuery) -> None:
         """
         Pass the response of a shared call to the core, and say whether it came before the call's wait time was over.
+
+        An early response without a higher index means that the server had another reason to respond, such as changed
+        permissions. The core then ends the wait of the other clients too.
         """
         self._calls.pop(query, None)
         is_early = query.min_index > 0 and self._clock.seconds() < query.until - _EARLY_SECONDS

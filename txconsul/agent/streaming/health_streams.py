@@ -132,6 +132,7 @@ class HealthStreams(Service):
         """
         if method == _HEALTH and isinstance(request, ServiceSpecificRequest):
             is_cache = context.source == CACHE_SOURCE
+            # may_stream excludes requests that need more than a subscription has, such as consistent reads.
             if (is_cache or request.options.min_query_index > 0) and may_stream(request):
                 subscription = self._subscription(request, context.token)
                 if subscription is not None:
@@ -140,12 +141,15 @@ class HealthStreams(Service):
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """
-        Handle a gossip event: review the connections when members have gone, and probe them when there is a new leader.
-        Call this after the router has got the event.
+        Handle a gossip event. Call this after the router has got the event.
+
+        When members have failed or left, close the connections to servers that the router no longer knows. When there
+        is a new leader, ping all connections: servers may have rebooted before gossip noticed it, and only a packet
+        reveals that their connections are lost.
         """
         if self._connections is not None and isinstance(event, MemberEvent | MembersChanged) and event.kind in _GONE:
             self._connections.on_servers_changed()
-        elif self._connections is not None and is_new_leader(event):  # see Routing
+        elif self._connections is not None and is_new_leader(event):
             self._connections.probe()
 
     def servers_in_use(self) -> list[RoutableServer]:
@@ -172,7 +176,7 @@ class HealthStreams(Service):
     def _wait_seconds(self, request: ServiceSpecificRequest) -> float:
         """Return how long a request may wait: a blocking query for its wait time, and any other for the first data."""
         configuration, options = self._configuration, request.options
-        if not options.min_query_index:  # it only waits for the snapshot
+        if not options.min_query_index:  # the agent cache's fetch, which waits only for the initial instances
             return configuration.performance.rpc_hold_timeout
         default, longest = configuration.default_query_time, configuration.max_query_time
         return wait_seconds(options.max_query_time, default, longest, self._shared.rng)
@@ -192,7 +196,7 @@ class HealthStreams(Service):
         subscription = self._subscriptions.get(key)
         if subscription is None:
             if self._is_stopped or self._is_full or self._clock.seconds() < self._paused_until:
-                self._close_idle_soon()
+                self._close_idle_soon()  # makes room for later requests
                 return None
             if not self._subscriptions:
                 self._close_idle_alarm.start(IDLE_SECONDS)
@@ -202,7 +206,7 @@ class HealthStreams(Service):
                 key, subscription, SUBSCRIPTION_BYTES + 2 * (len(token) + len(request.service_name))
             )
             self._newest = None
-            # If the request is refused, it never waits here, and the cache must be able to evict the subscription.
+            # A refused request never waits on the subscription, so nothing else would report the subscription as idle.
             self._on_idle(subscription)
         else:
             self._subscriptions.hits += 1
@@ -238,7 +242,8 @@ class HealthStreams(Service):
     def _is_in_use(self, subscription: Subscription) -> bool:
         """
         Return whether a subscription must not be evicted: requests wait on it, it is being created, or a watching
-        client is expected to ask again.
+        client or the agent cache has just got a response and is expected to ask again. The last reason does not count
+        while the subscriptions are at their limit.
         """
         if subscription.waiting > 0 or subscription is self._newest:
             return True
