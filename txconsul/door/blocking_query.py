@@ -170,18 +170,18 @@ class BlockingQuery:
 
     def _limit_wait(self, index: int) -> None:
         """
-        Shorten the wait if the client's index may stem from before a recent restore of a snapshot.
+        Shorten the wait to a second if the client's index may be that of a write which a recent restore has undone.
 
-        A restore can lower the index of a result. The client would then wait for an index that may not come for long,
-        although its data has changed.
+        Restoring a snapshot can lower the index of a result. The client would then wait for an index that may not come
+        for long, although its data has changed.
 
         @param index: the index of the current result.
         """
         server, timer = self._server, self._timer
         if index < self._min_index and timer is not None and timer.active():
             now = server.clock.seconds()
-            # The index of a snapshot that has recently replaced the state, or 0. That snapshot has undone no write up
-            # to kept_index. So the wait is shortened only if the client's index lies between those two.
+            # restored is the log index of a recent restore, or 0. The writes up to kept_index have survived it. So
+            # limit_wait shortens the wait only if the client's index is above kept_index, and at most restored.
             restored = server.consensus.replaced_index(now - AFTER_RESTORE_SECONDS)
             rest = timer.getTime() - now
             if (seconds := limit_wait(rest, self._min_index, max(index, server.store.kept_index), restored)) < rest:
@@ -214,8 +214,13 @@ class BlockingQuery:
         self._read_when_current(False)
 
     def _on_leadership_lost(self, reason: Failure) -> None:
-        """End a consistent query at a former leader. A query from another agent fails; any other is routed again."""
-        if isinstance(self._context, FromAgent):  # that agent repeats the query, and may know the new leader sooner
+        """
+        End a consistent query, because this server no longer leads.
+
+        If another agent has forwarded the query, it fails: that agent repeats it, and may know the new leader sooner.
+        The query of a local client is given up, so that the door routes it again.
+        """
+        if isinstance(self._context, FromAgent):
             self._fail(reason)
         else:
             self._give_up()
@@ -237,11 +242,12 @@ class BlockingQuery:
 
     def _on_read_index(self, is_current: bool, force: bool) -> None:
         """
-        Continue after a follower's wait for the read index: read if it has caught up, or else leave the query to the
-        leader.
+        Continue after a follower's wait for the read index: read if the follower has caught up, or else leave the query
+        to the leader.
 
-        If it has not caught up, and a snapshot has replaced its state, try again shortly instead. The leader still has
-        the old state until the restore of that snapshot is committed.
+        The exception is a follower that has just restored a snapshot. The leader keeps the old state until the restore
+        is committed, so its response would hide the restore from the client. The query therefore stays here, and its
+        timeout is replaced by a short one, which tries the read again.
 
         @param is_current: whether the follower has applied the log up to the read index.
         @param force: respond even if the result is not new.
@@ -263,15 +269,16 @@ class BlockingQuery:
         @param force: no wait is left, so the leader must respond at once.
         """
         timer, options = self._timer, self._request.options
-        if timer is None:
+        if timer is None:  # the query has ended already
             return
+        # The wait is also over if the timeout has fired, or if a snapshot has replaced the state.
         is_over = force or not timer.active() or self._server.store.tables is not self._tables
         seconds = 0.0 if is_over else timer.getTime() - self._server.clock.seconds()
         rest = int(seconds / (1 + JITTER_SHARE) * SECOND)  # the leader adds its own jitter
         # Without time left, the index is removed, which makes the request an ordinary read that does not wait.
         options = replace(options, max_query_time=rest) if rest > 0 else replace(options, min_query_index=0)
         self.done.callback(Unfinished(replace(self._request, options=options)))
-        self._on_cancel(None)
+        self._on_cancel(None)  # the same cleanup as after a cancellation
 
     def _read(self, force: bool) -> None:
         """
@@ -328,8 +335,8 @@ class BlockingQuery:
         """
         Return whether a result ends the wait: its index is above the one that the client has, or the server stops.
 
-        If the requested object was absent and still is, a higher index is no change. The query then waits for an index
-        above that one.
+        The index of a missing object, such as a KV key, also rises with writes to other objects. So if the object was
+        absent and still is, the result is not new, and C{_min_index} is raised to its index.
         """
         index, value, _, _ = result
         # A method may declare this function, which says whether a value means "not found".
@@ -373,7 +380,7 @@ class BlockingQuery:
         Cancel the timeout and the watches of the token and the read index, and stop counting this query as waiting.
         """
         timer, self._timer = self._timer, None
-        if timer is not None:
+        if timer is not None:  # only the first call has anything to do
             self._server.blocking -= 1
             self._token_watches.unwatch(self._context.token, self._on_timeout)
             if self._read_indexes is not None:

@@ -92,8 +92,8 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
 
     def require_key_list(self, prefix: bytes) -> None:
         """
-        Record the permission to list the keys under a prefix. If the token lacks it, its own authorizer raises an
-        error, but only if the agent's configuration demands that permission.
+        Record the permission to list the KV keys under a prefix. If the token lacks it, the token's authorizer raises
+        an error, but only if the setting C{acl.enable_key_list_policy} is on.
         """
         if not self.may("list", "key", prefix):
             self.token.require_key_list(prefix)
@@ -118,8 +118,9 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
 
     def for_imported(self) -> Authorizer:
         """
-        Raise C{TypeError}: permissions for services that are imported from another cluster cannot be recorded. Such a
-        read must be declared with C{of_peer}, so that L{Views.read} changes the authorizer beforehand.
+        Raise C{TypeError}. Other authorizers return one for the services that are imported from another cluster, but
+        its checks would not be recorded. A cached read of such services must be declared with C{of_peer}, so that
+        L{Views.read} makes this call before the recording begins.
         """
         raise TypeError("a cached read of imported services is declared with of_peer")
 
@@ -213,8 +214,8 @@ class Views:
         # The request asks for services that are imported from another cluster (a peer), which have their own store.
         if method.of_peer and request.peer_name:
             store, authorizer = method.source(store, request), authorizer.for_imported()
-        # view_index returns the result's current index if it is to be cached, and otherwise 0. A negative index means
-        # that caching pays only for tokens whose rows need permission checks.
+        # The method's view_index function decides about caching. It returns the result's current index to cache it for
+        # all tokens, the negated index to cache it only for tokens that may not read the whole catalog, or else 0.
         if method.view_index is not None and (index := method.view_index(store, request)):
             if index > 0:
                 return self._read_shared(method, without_options(request), authorizer, index, run_steps)
@@ -237,19 +238,21 @@ class Views:
         Return a result from the view that is shared by all tokens that may read the whole result. The view is created
         if it is missing. A token that may read only a part gets its result from L{_read_filtered}.
 
-        If the request has waited for a read that another token started, and that read fails, it is repeated with this
-        request's token, which may not be allowed to see the other's error.
+        Which permissions a view needs is known only when its read has ended. So while a long read runs, the request
+        waits for it, and its token is checked afterwards.
 
-        @param index: the current index of the result.
+        @param index: the current index of the result. It can be above the view's own index, since some writes raise
+            the index without changing the result.
         """
-        # A filter expression must not run on rows that the token may not read: its duration would tell about them.
+        # A filter expression must not run on rows that the token may not read: its duration could reveal them.
         if request.options.filter and not authorizer.reads_catalog:
             return self._read_filtered(method, request, authorizer, run_steps)
         decision = authorizer.decision
+        # A read can use default and reads_catalog without a recorded check, so tokens must agree in both to share.
         view_key = (method.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
         view = self._views.get(view_key)
         if view is None:
-            # If this token's rules already have a filtered view, use that instead of reading again.
+            # If this token's rules have a filtered view, a new read would only be denied the same rows again.
             if decision is not None and self._views.get(_filtered_key(method, request, authorizer)):
                 return self._read_filtered(method, request, authorizer, run_steps)
             reader = authorizer
@@ -258,7 +261,8 @@ class Views:
                     default=authorizer.default, reads_catalog=authorizer.reads_catalog, token=authorizer
                 )
             view = self._create_view(view_key, method, request, reader, run_steps)
-            # A read that is finished, or has become a filtered view, has used this token's permissions throughout.
+            # The token needs no further check if its own read has finished already, or if something was denied to it.
+            # In that case _create_view has made a filtered view, which has another key.
             if view.waiters is None or view.key is not view_key:
                 return _result_of(view, view.index, authorizer)
         else:
@@ -277,8 +281,8 @@ class Views:
 
         def on_failure(failure: Failure) -> None:
             """
-            Ignore an error of the shared read that this token may not be allowed to see. C{on_read} then gets None, and
-            reads again. Bugs, and errors for a token that may see everything, are raised.
+            Discard the error of the shared read, since it may reveal data that this token may not read. C{on_read} then
+            gets None, and reads again. The error is raised only if it is a bug, or if the token may read everything.
             """
             if decision is None or not failure.check(TxconsulError):
                 failure.raiseException()
@@ -300,8 +304,8 @@ class Views:
             index = view.index
         else:
             self._views.hits += 1
-            # The method computes the result's current index from the state, or from a peer's imported services. It
-            # negates the index if only tokens with limited permissions should get a cached result, so drop the sign.
+            # Report the result's current index, which can be above the view's. view_index computes it from the store
+            # that the method reads (source). Its sign only says for which tokens the result is cached.
             index = abs(method.view_index(method.source(self._store, request), request))
         return _result_of(view, index, authorizer)
 
@@ -316,15 +320,15 @@ class Views:
         """
         Run a read, and return its new view, which is cached if the budget allows.
 
-        The view watches for writes from the start. So a write during a long read drops it too, and it is never
-        outdated.
+        The view's watch is registered before a long read has ended. So a write during that read removes the view from
+        the cache, and later requests do not get its outdated result.
 
         @param view_key: the key for the cache. If a L{_RecordingAuthorizer} denies something in the read's first time
-            slice, the result is incomplete, and is cached under the key for that token's rules instead.
+            slice, the result is incomplete, and is cached as the filtered view for that token's rules instead.
         """
         keys = method.watch_keys(self._store, request)
         if method.order_keys is not None:
-            # These watch keys name what changes only the order of the rows.
+            # A change in the order of the rows wakes no blocking query, but must drop the view.
             keys = (*keys, *method.order_keys(request))
         result = method.function(method.source(self._store, request), request, authorizer)
         if type(result) is GeneratorType:
@@ -336,6 +340,7 @@ class Views:
                 # Other tokens may wait for a long read, so its remaining steps must leave nothing out. Each token is
                 # checked against the recorded permissions afterwards.
                 authorizer.token = ALLOW_ALL
+        # The view starts without rows. Its size includes the request, which is a part of its key and can be long.
         view = View((), self._count_growth, self._views.budget)
         view.key, view.size = view_key, VIEW_BYTES + 2 * len(request_bytes(request))
         if type(result) is not Deferred:
@@ -402,7 +407,8 @@ class Views:
         @return: generators that free the dropped views later, in steps; see L{txconsul.state.store.DerivedCache}.
         """
         if touched is not None:
-            # Each woken watch drops its view. If the limited number of steps drops them all, the other views stay.
+            # Each woken watch drops its view. Run at most _DROP_STEPS_MAX steps of that now. If they are not enough,
+            # drop the whole cache instead, which takes constant time.
             rest = self._watches.wake_in_steps(touched)
             if rest is None or len([*islice(rest, _DROP_STEPS_MAX)]) < _DROP_STEPS_MAX:
                 return []

@@ -139,7 +139,7 @@ class Door:
         if declared is None:
             raise UnknownMethod(method)
         self.asked[method] += 1
-        # The term travels in a Retry whose deadline has passed, so such a write never waits for a new leader.
+        # The term is passed on in a Retry. Its deadline is 0, so that such a write never waits for a new leader.
         return self._route(declared, request, context, None if term is None else Retry(0.0, 0.0, term=term))
 
     def watch(
@@ -150,8 +150,8 @@ class Door:
 
         @param calls: the reads, each as a method's name and its request record.
         @param callback: called in the turn of the change. It must not raise.
-        @param token: the token of the reads. It is not used, since any change of the ACLs in the state triggers the
-            callback. For tokens that only other servers have, use L{watch_token} too.
+        @param token: the ACL token of the reads. It is not used, since any change of the ACLs in this server's state
+            triggers the callback. If the token is not stored in that state, use L{watch_token} too.
         @return: a function that cancels the watch, or None if one of the reads cannot be watched on this agent.
         """
         keys: list[Key] = []
@@ -204,6 +204,7 @@ class Door:
         self._watches.wake_all()
         self.token_watches.close()
         server = as_server(self.context)
+        # Requests for the feed of KV changes do not wait in _watches.
         if server is not None and server.kv_events is not None:
             server.kv_events.wake_all()
 
@@ -228,13 +229,15 @@ class Door:
                 request, context = redirected, not_relayed(context, context.token)
         rule = method.rule
         stale = rule is _READ and request.options.allow_stale
-        # The client limits the age of a stale result. The first agent checks that, and asks the leader if needed.
+        # The client limits the age of a stale result. Only the agent that the client has called checks the age, and
+        # repeats the read at the leader if the result is too old.
         if stale and request.options.max_stale_duration and type(context) is not Relayed:
             return read_with_max_stale(self._route, self.context.clock, method, request, context, retry)
         # Some methods need the primary for only some requests. Their rule_of hook returns the rule for this one.
         if rule is _PRIMARY and method.rule_of is not None and self.context.status.is_server:
             rule = method.rule_of(request, self._server)
-        # If the method has a redirect hook, a client agent leaves the datacenter as it is, for the server's hook.
+        # A redirect hook runs only on servers, and must see the datacenter that the caller has named. So for a method
+        # with that hook, a client agent does not address the request to the primary.
         if rule is _PRIMARY and (method.redirect is None or self.context.status.is_server):
             if self.context.status.is_server:
                 # This raises while the servers disagree on which datacenter is the primary.
@@ -250,15 +253,17 @@ class Door:
                     return self._read(method, request, context, retry)
                 if isinstance(method, Write):
                     return self._writes.write(method, request, context, retry)
-                # What remains is a ServerMethod. It may need a state as fresh as a read does, or a valid lease. Without
-                # the lease it runs as a default read, which first verifies the leadership.
+                # What remains is a ServerMethod. With the rule READ, it obeys the request's consistency mode.
                 if rule is _READ:
                     return self._read(method, request, context, retry)
+                # Some, such as a session's renewal, must not run on a deposed leader. If the lease has expired, they
+                # run as a default read, which first verifies the leadership.
                 if method.needs_lease and not self._server.consensus.has_lease():
                     return self._read(method, replace(request, options=QueryOptions()), context, retry)
                 return self._run_timed(method, request, self.context.authorize(context, method.checks_token))
             except _NOT_YET:
                 return self._retry_when_ready(Failure(), method, request, context, retry)
+        # A follower can serve a read in place of the leader if the method needs only the replicated state.
         if self._follower_reads is not None and where is NextHop.LEADER and method.reads_state:
             return self._follower_reads.read(method, request, context, retry)
         return self._forwarding.forward(method, request, context, retry, where)
@@ -268,7 +273,8 @@ class Door:
     ) -> object:
         """
         Route a request again later, because something that it needs is not there yet. If its token is still being
-        looked up, wait for that lookup. If this server's state is behind, hold the request.
+        looked up, wait for that lookup. Otherwise this server's state lacks a write that the request needs, and the
+        request is held.
 
         @param failure: has one of the errors in L{_NOT_YET}. A L{TokenUnresolved} has the lookup's Deferred, C{known}.
         """
@@ -294,12 +300,13 @@ class Door:
             retry = Retry(now + server.hold_timeout, server.hold_timeout)
         if server.closing:
             raise NoLeader()
-        # A server cannot serve soon if it is unable to apply the log, is a read replica, or still loads its state.
+        # obstacle is a text that says why this server can neither lead nor apply the log, or is empty. A read replica
+        # (which is never elected) and a server that still loads its state cannot serve the request soon either.
         obstacle = self._obstacle()
         if isinstance(context, FromAgent) and (obstacle or server.status.is_replica or self._is_starting()):
             raise self._no_leader_error()  # another server may be able to respond
         if now >= retry.until:
-            # Report the last attempt's error, unless it is a bare NoLeader and the obstacle explains more.
+            # Raise the last attempt's error. But if that is NoLeader, prefer a NoLeader that names the obstacle.
             if failure is not None and not (obstacle and failure.check(NoLeader)):
                 failure.raiseException()
             raise self._no_leader_error()
@@ -307,7 +314,7 @@ class Door:
         self._waiting.append(wakeup)
         pause = retry.until - now
         if failure is None:
-            # The deadline cancels the Deferred too. on_cancel tells that from a client's cancellation by the timer.
+            # Both the deadline and the client can cancel wakeup. If it was the client, the timer is still active.
             timer = clock.callLater(pause, wakeup.cancel)
         else:
             pause = min(pause, retry.pause(server.rng))
@@ -424,6 +431,7 @@ class Door:
         # A Deferred means a long read that is still running.
         if type(outcome) is Deferred:
             outcome.addCallback(self._count_query, method, request)
+            # The result's index is not known yet, so the blocking query waits for the result and compares the index.
             if request.options.min_query_index > 0 and not server.closing:
                 return self._block(method, request, context, outcome, indexes)
             slices = server.slices if work is None else self._forwarded_slices
@@ -432,7 +440,7 @@ class Door:
                 raise RetryElsewhere()
             return outcome.addCallback(lambda result: server.read_response(*result))
         index, value, view, hidden = outcome
-        # Reads of the catalog and of health are also counted in the metrics by their service.
+        # Reads of the catalog and of health have metrics for each service name. counted_as names the group of metrics.
         if method.counted_as:
             self._queries[method.counted_as].count(request, value)
         if 0 < request.options.min_query_index >= index and not server.closing:
@@ -455,6 +463,7 @@ class Door:
         @param indexes: set if a follower serves the query, and must wait for the leader's read index before each read.
         """
         query = BlockingQuery(self._server, self.views, self.token_watches, method, request, context, present, indexes)
+        # With indexes, the caller is FollowerReads, which itself forwards a query that was given up (Unfinished).
         if indexes is None and request.options.require_consistent:
             return query.done.addCallback(self._route_unfinished, self._methods[method.name], context)
         return query.done

@@ -1,9 +1,15 @@
 """
 Rate limits in front of the door: how often an agent may call servers, and how often a server may be called.
 
-Each valid token has a share of a limit, named by its accessor ID. All other requests have the share of the anonymous
-token. The leader's own duties are not limited; see also L{txconsul.door.limits.exemptions}. Without a limit, the
-limiter's C{call} is that of the door, and costs nothing.
+A limit's rate is divided fairly among ACL tokens, by a L{SharedRate}. Each valid token has its own I{share}, and all
+other requests use the share of the anonymous token. A part of the limit's burst is a I{reserve} for shares that ask for
+little, and for requests of a higher I{importance}, such as the renewal of a session.
+
+An argument C{accessor} is the accessor ID, the public identifier, of the request's token. It is empty if the token is
+invalid, and None if the token is I{unknown}: this agent must ask a server whether it is valid.
+
+The leader's background work is not limited, nor are the requests in L{txconsul.door.limits.exemptions}. Without a
+limit, the limiter's C{call} is that of the door, and costs nothing.
 
 Source: Consul's pages on C{limits} in the agent's configuration, and on traffic rate limits.
 """
@@ -64,7 +70,8 @@ class RateLimit(typing.Protocol):
         """
         Count a request against the limit, unless it would exceed the limit.
 
-        @param accessor: see L{txconsul.door.authorizer.TokenResolver.accessor_of}.
+        @param accessor: the token's accessor ID; empty if the token is invalid, and None if it is unknown.
+        @param importance: 0 for an ordinary request. One with a higher number may use more of the reserve.
         @return: the name of the limit that the request exceeds; empty for none.
         """
 
@@ -105,11 +112,11 @@ class ClientRateLimit:
 
     def change(self, rate: float, burst: int) -> None:
         """
-        Set a new rate and burst. An unchanged limit keeps its state.
+        Set a new rate and burst. If both are unchanged, the requests that were counted so far still count.
 
         @param rate: requests a second; 0 or infinity for no limit.
-        @param burst: how many requests one client may send at once. A reserve is added on top of it, since the burst
-            may be as small as 1.
+        @param burst: how many requests one client may send at once. The reserve is added to this number instead of
+            being taken from it, since the burst may be as small as 1.
         """
         reserve = min(max(burst / 5, 2.0), burst)
         changed = SharedRate(rate or math.inf, burst + reserve, reserve, self._seconds())
@@ -118,8 +125,10 @@ class ClientRateLimit:
 
     def exceeded(self, method: str, accessor: str | None, importance: float, context: Context) -> str:
         """
-        Count a request, and return C{rpc_rate} if it exceeds the limit, or else an empty string. Methods that the agent
-        serves itself count only if their token is unknown, because only its lookup calls a server.
+        Count a request, and return the name C{"rpc_rate"} if it exceeds the limit, or else an empty string.
+
+        A method that the agent serves itself calls no server. So it counts only if the token is unknown, and must be
+        looked up at a server.
         """
         if method in self._agent_methods and accessor is not None:
             return ""
@@ -132,10 +141,12 @@ class ClientRateLimit:
 
 class ServerRateLimits:
     """
-    C{limits.request_limits}, or the config entry C{rate-limit}: how many reads and writes this server accepts.
+    Limits how many reads and writes this server accepts. The rates come from the setting C{limits.request_limits}, or
+    from the config entry C{rate-limit}.
 
-    @ivar kinds: see L{kinds_of}.
-    @ivar refused_at: when it last refused a request.
+    @ivar kinds: L{READ} or L{WRITE} for each limited method, by its name. Other methods are not limited.
+    @ivar refused_at: when these limits last refused a request.
+    @ivar _rates: the L{SharedRate} of each kind.
     """
 
     def __init__(
@@ -178,9 +189,13 @@ class ServerRateLimits:
         excluded: frozenset[str] = frozenset(),
     ) -> None:
         """
-        Set a new mode and rates. An unchanged limit keeps its state.
+        Set a new mode and new rates, in requests a second. If the rates of a kind are unchanged, the requests that were
+        counted so far still count.
 
-        @param mode: C{disabled}, C{permissive} or C{enforcing}.
+        @param mode: C{disabled}; C{permissive}, which only reports requests above a limit; or C{enforcing}, which
+            refuses them.
+        @param read_rate: the limit for all tokens together; likewise C{write_rate}.
+        @param token_read_rate: the limit for each single token; likewise C{token_write_rate}.
         @param excluded: the methods that are not counted.
         """
         self._mode, self._excluded = mode, excluded
@@ -191,7 +206,11 @@ class ServerRateLimits:
                 self._rates[kind] = changed
 
     def exceeded(self, method: str, accessor: str | None, importance: float, context: Context) -> str:
-        """Count a request as a read or a write. Return the name of the limit that it exceeds, or an empty string."""
+        """
+        Count a request as a read or a write. Return the name of the limit that it exceeds, or an empty string.
+
+        The name is, for example, C{global/read} for the limit of all tokens, or C{token/read} for that of one token.
+        """
         kind = self.kinds.get(method)
         if kind is None or method in self._excluded:
             return ""
@@ -205,8 +224,10 @@ class ServerRateLimits:
 
     def error_in_mode(self, mode: str, method: str, limit: str) -> TxconsulError:
         """
-        Count an exceeded limit in the metrics under C{mode}, and return the error for the client. Only the leader can
-        write, so a write there must be retried later. Other requests may be retried at another server.
+        Count an exceeded limit in the metrics, and return the error for the client. Only the leader can write, so a
+        write that the leader refuses must be retried later. Other requests may be retried at another server.
+
+        @param mode: the metric's label. The limits for client addresses call this too, and have a mode of their own.
         """
         self._exceeded.add(limit, method, mode)
         return RetryLater() if self.kinds[method] is WRITE and self._is_leader() else RetryElsewhere()
@@ -219,16 +240,16 @@ def kinds_of(methods: Mapping[str, AnyMethod]) -> dict[str, str]:
 
 
 def accessor_of(agent: DoorContext, token: str) -> str | None:
-    """See L{txconsul.door.authorizer.TokenResolver.accessor_of}. Without ACLs, all requests are anonymous."""
+    """Return a token's accessor ID: empty if it is invalid, None if unknown. Without ACLs, every token is anonymous."""
     resolver = agent.token_resolver
     return resolver.accessor_of(token) if token and resolver is not None else ANONYMOUS
 
 
 class LimitedRequests:
     """
-    Reports whose requests exceed a limit: in the log, and to C{txconsul top}.
+    Reports which tokens exceed a limit: in the log, and to C{txconsul top}, the command that shows live statistics.
 
-    @ivar counters: one for each client of C{txconsul top}. They count these requests by accessor ID and limit.
+    @ivar counters: one for each running C{txconsul top}. Each counts the excess requests by accessor ID and limit.
     """
 
     def __init__(self, seconds: Callable[[], float], metrics: Metrics) -> None:
@@ -238,8 +259,8 @@ class LimitedRequests:
 
     def report(self, accessor: str, limit: str, enforced: bool, method: str, context: Context) -> None:
         """
-        Count a request that has exceeded a limit for each client of C{txconsul top}, and log it unless the log is
-        throttled.
+        Add a request that has exceeded a limit to all C{counters}, and log it. If the log is throttled, C{warn} returns
+        false, and a metric counts the dropped line instead.
         """
         key = (accessor, limit)
         for counter in self.counters.values():
@@ -262,8 +283,10 @@ class TokenLookups:
     """
     Looks up the unknown tokens of refused requests, in the order of their arrival and at a limited rate.
 
-    Only another server can tell a valid token from an invented one. Without the lookup, a valid token would never get
-    a share of its own while the anonymous share is used up.
+    Only another server knows whether such a token is valid or invented. Without the lookup, a valid token would never
+    get a share of its own while the anonymous share is used up.
+
+    @ivar _next_at: the earliest time at which the next lookup may start.
     """
 
     def __init__(self, agent: DoorContext) -> None:
@@ -285,7 +308,10 @@ class TokenLookups:
         return turn.addCallback(lambda _: self._resolve(token)).addErrback(ignore_refusal)
 
     def _resolve(self, token: str) -> Deferred[None]:
-        """Start to resolve a token, and return a Deferred that fires when the result is known."""
+        """
+        Start the lookup of a token, and return a Deferred that fires when it has ended. Asking for the authorizer
+        starts it, and the agent caches the result.
+        """
         try:
             self._agent.authorizer(token)
         except TokenUnresolved as unresolved:
@@ -301,12 +327,13 @@ def ignore_refusal(reason: Failure) -> None:
 @implementer(ICaller)
 class RateLimiter:
     """
-    A door with limits in front of it.
+    Wraps the door, and checks each call against the rate limits first.
 
-    @ivar call: see L{ICaller}.
-    @ivar watch: the door's own, like C{watch_token}.
-    @ivar limits: all that may be enabled, in the order in which they are checked.
-    @ivar exemptions: None while no request is exempt.
+    @ivar call: calls a method by its name. While no limit is enabled, it is the door's own C{call}.
+    @ivar watch: the door's C{watch}, which is not limited; likewise C{watch_token}.
+    @ivar limits: all limits, enabled or not, in the order in which they are checked.
+    @ivar exemptions: decides which requests pass although they exceed a limit; None if none do.
+    @ivar _on: the limits that are enabled.
     """
 
     call: Callable[[str, object, Context], Any]
@@ -324,7 +351,7 @@ class RateLimiter:
         self.update()
 
     def update(self) -> None:
-        """Check the limits that are enabled now. Call this after any of them has changed."""
+        """Select the limits that later calls are checked against. Call this after any limit has changed."""
         self._on = [limit for limit in self.limits if limit.on]
         self.call = self._call_within_limits if self._on else self._door.call
 
@@ -332,7 +359,8 @@ class RateLimiter:
         """
         Apply the limits to a gRPC request that does not pass the door: L{SUBSCRIBE} or L{DATAPLANE_BOOTSTRAP}.
 
-        @raise TxconsulError: it exceeds a limit. An unknown token is looked up for the client's next attempt.
+        @raise TxconsulError: the request exceeds an enforced limit. It never waits for the lookup of an unknown token.
+            That lookup is only started, so that the client's next attempt can use the token's own share.
         """
         if self._on:
             accessor = accessor_of(self._agent, context.token)
@@ -353,7 +381,7 @@ class RateLimiter:
         if context is not ITSELF:
             accessor = accessor_of(self._agent, context.token)
             if (exceeded := self._count(method, request, context, accessor, may_wait)) is not None:
-                if isinstance(exceeded, Deferred):
+                if isinstance(exceeded, Deferred):  # the request may prove exempt once its token is looked up
                     lookup = exceeded
                 elif accessor is None and may_wait and (queued := self._lookups.look_up(context.token)) is not None:
                     lookup = queued
@@ -366,17 +394,20 @@ class RateLimiter:
         self, method: str, request: object, context: Context, accessor: str | None, may_wait: bool
     ) -> tuple[RateLimit, str] | Deferred[None] | None:
         """
-        Count a request against all limits.
+        Count a request against the enabled limits, up to the first that refuses it. A limit that is exceeded but not
+        enforced is only reported.
 
-        @return: None if the request may pass; the limit that refuses it, with its name; or a Deferred if the request
-            may turn out to be exempt once its token is known.
+        @param may_wait: whether the request may wait for the lookup of its token.
+        @return: None if the request may pass; C{(limit, name)} for the limit that refuses it; or a Deferred of the
+            token's lookup, after which the request may turn out to be exempt.
         """
+        # Only a request with an accessor ID can count as important.
         importance = importance_of(self._agent, method, request, context) if accessor else ORDINARY
         for limit in self._on:
             if name := limit.exceeded(method, accessor, importance, context):
                 if self.exemptions is not None:
                     exempt = self.exemptions.is_exempt(method, request, context, may_wait and limit.enforced)
-                    if exempt is not False:
+                    if exempt is not False:  # True, or the Deferred of the lookup
                         return None if exempt is True else exempt
                 if limit.enforced:
                     return limit, name
@@ -387,7 +418,8 @@ class RateLimiter:
         self, limit: RateLimit, name: str, method: str, context: Context, accessor: str | None
     ) -> TxconsulError:
         """Log and count a request that exceeds a limit, and return the error for it."""
-        if accessor and self._agent.token_uses is not None:  # a refused token is in use too
+        # A server records when each token was last used. A refused request never reaches the door, but is a use too.
+        if accessor and self._agent.token_uses is not None:
             self._agent.token_uses.add(accessor, self._agent.clock.seconds())
         self._limited.report(accessor or ANONYMOUS, name, limit.enforced, method, context)
         return limit.error(method, name)

@@ -28,6 +28,7 @@ def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -
     """
     if rule is _AGENT:
         return _HERE
+    # A client agent sends everything else to a local server, even a request for another datacenter.
     if not status.is_server:
         return NextHop.SERVER
     if datacenter and datacenter != status.datacenter:

@@ -73,7 +73,8 @@ class Writes:
         prepared = method.function(server.store, request, authorizer, server.leader)
         write = _Write(self, method, request, context, retry, authorizer, started)
         if type(prepared) is GeneratorType:
-            # The last step checks the permissions, so the command must be proposed in the same turn, without a pause.
+            # The generator's last step checks the permissions. Without a pause after that step, the command is proposed
+            # in the same turn, so no other write can outdate the check.
             prepared = self.slicer_for(context).result(prepared, final_pause=False)
             if type(prepared) is Deferred:
                 return prepared.addCallback(write.commit)
@@ -100,8 +101,9 @@ class _Write(msgspec.Struct, eq=False):
     @ivar started: when the attempt began, for the method's timer metric.
     @ivar size: the bytes that the write adds to C{writes.pending_bytes} while it is proposed and not applied.
     @ivar command: the proposed command.
-    @ivar pending: the write's entry in the leader's index of pending writes, or None. Permission checks of later writes
-        consult that index, since this write may give a row to another owner.
+    @ivar pending: the write's entry in the leader's table of writes that are proposed but not applied, or None. A write
+        can change the name that a row's ACL rules go by, such as the service name of an instance. So the permission
+        checks of later writes consult that table as well as the state.
     @ivar done: the caller's Deferred; None once it has fired or was cancelled.
     @ivar rest: a Deferred of the reply, if more work is needed after the command was applied or refused.
     """
@@ -123,8 +125,8 @@ class _Write(msgspec.Struct, eq=False):
         """
         Encode the command that the method has prepared, and propose it to Raft.
 
-        If too many bytes of writes are pending, the write may be refused. If the method's C{before} hook returns other
-        commands, those are committed first.
+        If too many bytes of writes are pending, the write may be refused. The method's C{before} hook may split off
+        parts of a large write as separate commands. Those are committed first, and the write is then prepared again.
 
         @param prepared: the command, or L{NoCommit} with the reply if there is nothing to write.
         @return: the reply, or a Deferred of it.
@@ -149,7 +151,7 @@ class _Write(msgspec.Struct, eq=False):
         if method.before is not None and (commands := method.before(server.store, prepared)):
             return self._propose_first(commands)
         self.writes.pending_bytes += self.size
-        # RECORDED has the commands that can change a row's owner. That matters only while ACLs are enabled.
+        # RECORDED has the commands that can change which permission a row needs. Without ACLs there is no resolver.
         if type(prepared) in RECORDED and server.token_resolver is not None:
             self.pending = server.leader.pending.add(server.store, prepared)
         self.command = prepared
@@ -200,8 +202,8 @@ class _Write(msgspec.Struct, eq=False):
         self.writes.pending_bytes -= self.size
         if self.pending is not None:
             self.writes.server.leader.pending.remove(self.pending)
-        # The followers' disks are full. The caller gets an error, but the command may still be committed later, and the
-        # method's undecided hook is called.
+        # If most servers' disks are full, the caller gets an error, but the command may still be committed later. The
+        # undecided hook prepares for that: for example, it makes sure that a session created so late still expires.
         if self.method.undecided is not None and isinstance(error, NoSpaceAtOthers):
             self.method.undecided(self.command, self.writes.server.leader)
         if self.done is not None:
@@ -233,14 +235,14 @@ class _Write(msgspec.Struct, eq=False):
         propose = self.writes.server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         repeated = gatherResults(proposals, consumeErrors=True).addCallbacks(
-            self._route_rest,
+            self._route_again,
             lambda failure: self._on_failure(failure.value.subFailure),
         )
         done: Deferred[object] = Deferred()
         repeated.chainDeferred(done)
         return done
 
-    def _route_rest(self, _: object) -> object:
+    def _route_again(self, _: object) -> object:
         """
         Route the request again, now that its preceding commands are committed. It is marked as begun, so that the limit
         on pending writes does not refuse it halfway.
@@ -253,8 +255,9 @@ class _Write(msgspec.Struct, eq=False):
 
     def _on_failure(self, failure: Failure) -> object:
         """
-        Handle a failed proposal. Without a leader, keep the request waiting for another attempt. If the state has
-        refused the command, prefix the error's text with the method's C{refusal}, such as "raft apply failed".
+        Handle the failure of a write. Without a leader, keep the request waiting for another attempt. If the command
+        was refused as invalid when it was applied, prefix the error's text with the method's C{refusal}, such as
+        "raft apply failed".
         """
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
             return self.writes.hold(self.method, self.request, self.context, self.retry, failure)

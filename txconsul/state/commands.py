@@ -130,7 +130,7 @@ def _apply_deregister(store: Store, index: int, request: DeregisterRequest) -> N
 
 
 def _apply_session(store: Store, index: int, request: SessionRequest) -> object:
-    """Create or destroy a session, with which a client holds locks on keys."""
+    """Create or destroy a session, with which a client holds locks on keys. Return the ID of a created session."""
     if request.op == "create":
         return store.sessions.create(index, request.session)
     if request.op != "destroy":
@@ -165,7 +165,10 @@ def _apply_autopilot(store: Store, index: int, request: AutopilotSetConfigReques
 
 
 def _apply_system_metadata(store: Store, index: int, request: SystemMetadataRequest) -> object:
-    """Write or delete an entry of the system metadata, the servers' internal table of keys and values."""
+    """
+    Write or delete an entry of the system metadata, the servers' internal table of keys and values. Return True for a
+    write, and None for a deletion.
+    """
     entry, table = request.entry, store.tables.metadata
     if entry is None or request.op not in ("upsert", "delete"):
         raise InvalidRequest(f"invalid system metadata operation type: {request.op}")
@@ -196,6 +199,9 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
 
     Before Consul 1.9, intentions had a table of their own. Of the commands in that old format, only C{delete-all} is
     supported: it empties the old table, and records that intentions are now config entries.
+
+    After that migration, the other old commands are refused as invalid. Before it, Consul's servers would apply them,
+    so they raise L{UnknownCommand}, which stops this server from applying the log with a different result.
     """
     # A command in the current format has a mutation. All the rest of this function is for the old format.
     if request.mutation is not None:
@@ -208,7 +214,7 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
     if request.op != "delete-all":
         raise InvalidRequest(f"Invalid Intention operation '{request.op}'")
     tables = store.tables
-    # The old table exists as the records that were kept from a snapshot, and as their converted copies.
+    # The old table is stored twice: unchanged as it came in a snapshot (preserved), and converted (old_intentions).
     tables.preserved.pop(Command.INTENTION, None)
     tables.old_intentions.clear()
     for name in ("connect-intentions", "config-entries"):
@@ -219,8 +225,8 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
 
 def _apply_federation_state(store: Store, index: int, request: FederationStateRequest) -> object:
     """
-    Write or delete a datacenter's federation state. That lists its mesh gateways, the proxies through which other
-    datacenters reach it.
+    Write or delete a datacenter's federation state: the list of its mesh gateways, the proxies through which other
+    datacenters reach it. Return True for a write, and None for a deletion.
     """
     state, table = request.state or FederationState(), store.tables.federation_states
     name = state.datacenter.lower()
@@ -228,7 +234,7 @@ def _apply_federation_state(store: Store, index: int, request: FederationStateRe
     if request.op == "upsert":
         if not name:
             raise InvalidRequest("missing datacenter on federation state")
-        # A copy from the primary datacenter brings the index that it has there. Otherwise this entry's index is used.
+        # A state that is replicated from the primary datacenter keeps its index there. Any other gets this log entry's.
         state = replace(state, primary_modify_index=state.primary_modify_index or index)
         store.tables.write(index, table, name, state)
         return True
@@ -388,7 +394,7 @@ def apply(store: Store, index: int, type_: int, record: object) -> object:
     Apply one command to the store. If it is refused, its changes are rolled back.
 
     @return: the command's result, or an L{InvalidRequest} instance if it was refused.
-    @raise UnknownCommand: an unknown type.
+    @raise UnknownCommand: this release does not support the type, or this form of the command.
     """
     row = COMMANDS.get(type_)
     if row is None:

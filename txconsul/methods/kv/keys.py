@@ -92,7 +92,7 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     long read can run in steps.
     """
     authorizer.require_key_list(request.key)
-    # Writes can leave the cached indexes of prefixes incomplete. Recompute them in steps first.
+    # A prefix's index is computed from cached values. Recompute in steps those that writes have invalidated.
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
     index, entries = store.kv.list(request.key)
@@ -111,18 +111,19 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
 def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | KeyNames]:
     """
     Return the index and the names of the keys under a prefix that the token may read. If the request has a separator,
-    each name is cut after the first one that follows the prefix, as in a listing of directories.
+    each name is cut after the first separator that follows the prefix, as in a listing of directories.
 
-    If the token may not read all of these keys, the whole names are checked first, and cut afterwards.
+    Permissions apply to whole names. So if the token may not read all of these keys, the names are checked first, and
+    cut afterwards.
     """
     authorizer.require_key_list(request.prefix)
-    # Writes can leave the cached indexes of prefixes incomplete. Recompute them in steps first.
+    # A prefix's index is computed from cached values. Recompute in steps those that writes have invalidated.
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
     if authorizer.reads_keys(request.prefix):
         index, keys = store.kv.keys(request.prefix, request.seperator)
         if isinstance(keys, KeyNames):
-            # Many names are computed lazily, and have a length only after they were counted.
+            # A long list of names is a lazy KeyNames, whose len() is valid only after the names were counted.
             yield from keys.count_in_steps()
         return index, keys
     index, keys = store.kv.keys(request.prefix)
@@ -136,8 +137,11 @@ def _readable(authorizer: Authorizer, rows: Iterable[R], key_of: Callable[[R], b
     """
     Return the rows whose keys the token may read, working in steps.
 
-    The rows are sorted, so all keys of a batch have the prefix that its first and last key share. If the token may read
-    that whole prefix, the batch's rows need no checks of their own.
+    Each step checks one batch. The rows are sorted, so all keys of a batch have the prefix that its first and last key
+    share. If the token may read that whole prefix, the batch's rows need no checks of their own.
+
+    Only the last batch can be short. Its rows are checked one by one, and no C{yield} follows it, so a short list takes
+    a single step.
     """
     readable: list[R] = []
     for batch in long_reads.in_steps(rows):
@@ -168,11 +172,11 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
     Validate and authorize a KV operation before it is proposed, for single writes and for transactions.
 
     @param leader: None if nothing is written, as in a transaction that only reads.
-    @return: False if the operation is a lock that a lock delay forbids: a time after a session's end in which nobody
-        may lock its keys. Lock delays go by the leader's clock, so they are checked here and not when the log is
-        applied.
+    @return: False if the operation is a lock that a lock delay forbids, and otherwise True. A I{lock delay} is the time
+        after a session's end in which its keys cannot be locked. It is measured by the leader's clock, so it is checked
+        here and not when the log is applied.
     @raise InvalidRequest: no key, an unknown verb, or a prefix that Consul's servers would delete differently.
-    @raise BadRequest: the key has a dot segment.
+    @raise BadRequest: the key is to be written, and has C{.} or C{..} between its slashes.
     @raise PermissionDenied: the token may not do this.
     """
     if not entry.key and op != "delete-tree":
@@ -181,6 +185,7 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
         authorizer.require("write-prefix", "key", entry.key)
         if leader is not None:
             check_deleted_prefix(leader, entry.key)
+    # As in Consul, check-not-exists needs the permission to write, although it changes nothing.
     elif op in WRITE_VERBS or op == "check-not-exists":
         authorizer.require("write", "key", entry.key)
         if op in STORING_VERBS and b"." in entry.key and leader is not None and not leader.disable_kv_key_validation:
@@ -194,7 +199,7 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
         raise InvalidRequest(f"unknown KV operation: {op}")
     if op != "lock" or leader is None:
         return True
-    # Also refuse the lock if a write that is proposed, but not yet applied, may end the session that holds it.
+    # A lock delay may also be about to begin: a write that is proposed, but not applied, may end the holder's session.
     return not (leader.lock_delays.holds(entry.key, leader.now) or may_begin_lock_delay(store, leader, entry))
 
 
@@ -220,8 +225,8 @@ def apply(store: Store, request: KVSRequest, authorizer: Authorizer, leader: Lea
     """
     Validate and authorize a write or deletion of a key, and return the command to commit.
 
-    If a lock delay forbids a lock, nothing is committed, and the reply is false. The command does not contain the
-    request's token.
+    If a lock delay forbids a lock, nothing is committed, and the reply is false. The request's ACL token is removed
+    from the command, so that it is not stored in the Raft log.
     """
     if request.op not in WRITE_VERBS:
         raise InvalidRequest(f"unknown KV operation: {request.op}")
@@ -246,7 +251,7 @@ def apply_expiring(
     Return the command that writes a key with a time of expiry, at which the leader deletes the key.
 
     The time is computed here from the request's TTL and the leader's clock, so that all servers store the same. The
-    client's reply says whether the operation's condition held.
+    reply is false if a C{cas}, C{lock} or C{unlock} does not succeed, and otherwise true.
     """
     if request.write.op not in _WITH_EXPIRY:
         raise InvalidRequest(f"a KV operation without expiry: {request.write.op}")
@@ -283,9 +288,11 @@ def apply_keeping_expiry(
     """
     Return the command for a check-and-set whose key is to expire at the same time as another key, C{request.source}.
 
-    A client cannot supply that time itself. A renewal, which extends the source's time, does not change the source's
-    index, so the client cannot tell whether its copy is outdated. The written key keeps its lock index, the count of
-    how often it was locked. The client's reply is false if the comparison fails, or if the source does not exist.
+    With the written key itself as the source, an expiring key can be edited without becoming permanent. A client cannot
+    supply the time itself: a renewal extends it without changing the key's index, so the client's copy may be outdated.
+
+    The written key keeps its lock index, the count of how often it was locked. The reply is false if the comparison
+    fails, or if the source does not exist.
     """
     if request.write.op != "cas":
         raise BadRequest("ttl_of needs cas")

@@ -236,12 +236,15 @@ class Watches:
 
     def cancel(self, wait: Wait) -> None:
         """Cancel a watch. This has no effect if it has already been called or cancelled."""
-        # The watch may already be in a list of watches that are about to be called.
+        # Unregistering is not enough: the watch may already be in a list of watches that are about to be called.
         wait.callback = _do_nothing
         self._leave(wait)
 
     def _leave(self, wait: Wait) -> None:
-        """Unregister a watch from all its keys."""
+        """
+        Unregister a watch from all its keys, and empty C{wait.keys} to mark it as ended. A prefix length without
+        watches is removed, since each write to the KV store looks up every length.
+        """
         for key in wait.keys:
             kind, name = key
             if kind == _PREFIX:
@@ -273,7 +276,7 @@ class Watches:
             return None
         rest = iter(due)
         self._finish([*islice(rest, WOKEN_AT_ONCE)])
-        return self._finish_in_steps(rest)
+        return self._call_in_steps(rest)
 
     def _due_watches(self, touched: set[Key]) -> dict[Wait, None]:
         """
@@ -285,40 +288,41 @@ class Watches:
         if not by_key and not by_prefix:
             return due
         for key in by_key.keys() & touched:
-            _gather(due, by_key[key])
+            _add_watches(due, by_key[key])
         # The loop below is needed only if prefixes are watched, or a tree was deleted.
         if not by_prefix and _TREE not in map(_kind_of, touched):
             return due
         for kind, name in touched:
             if kind == _TREE:
-                self._gather_tree(due, name)  # type: ignore[arg-type]
+                self._add_tree_watches(due, name)  # type: ignore[arg-type]
             elif kind == _KV and by_prefix:
                 for length, prefixes in by_prefix.items():
                     if length <= len(name) and (waiters := prefixes.get(name[:length])) is not None:  # type: ignore[arg-type, index]
-                        _gather(due, waiters)
+                        _add_watches(due, waiters)
         return due
 
-    def _gather_tree(self, due: dict[Wait, None], deleted: DeletedKeys) -> None:
+    def _add_tree_watches(self, due: dict[Wait, None], deleted: DeletedKeys) -> None:
         """Add to C{due} the watches of each KV key that was deleted with a tree, and of each prefix of such a key."""
         for (kind, name), waiters in self._by_key.items():
             if kind == _KV and name in deleted:  # type: ignore[operator]
-                _gather(due, waiters)
+                _add_watches(due, waiters)
         for prefixes in self._by_prefix.values():
             for prefix, waiters in prefixes.items():
                 if deleted.has(prefix):
-                    _gather(due, waiters)
+                    _add_watches(due, waiters)
 
     def wake_all(self) -> None:
-        """Call all watches, because the whole state was replaced."""
+        """Call all watches, because the whole state was replaced or the agent stops."""
         self._finish(self._all_watches())
 
     def wake_all_in_steps(self) -> Steps[None]:
-        """Call all watches in small steps, except those that are added or called otherwise in the meantime."""
-        return self._finish_in_steps(iter(self._all_watches()))
+        """Return a generator that calls the watches that are registered now, a few in each step."""
+        return self._call_in_steps(iter(self._all_watches()))
 
-    def _finish_in_steps(self, due: Iterator[Wait]) -> Steps[None]:
+    def _call_in_steps(self, due: Iterator[Wait]) -> Steps[None]:
         """
-        Call watches in groups, and yield after each group. Skip those that were called or cancelled in the meantime.
+        Call watches in groups, and yield after each group. Skip those that were called or cancelled in the meantime,
+        which have no keys any more.
         """
         while some := [*islice(due, WOKEN_AT_ONCE)]:
             self._finish([wait for wait in some if wait.keys])
@@ -334,10 +338,10 @@ class Watches:
         """Return all registered watches, as an ordered set."""
         due: dict[Wait, None] = {}
         for waiters in self._by_key.values():
-            _gather(due, waiters)
+            _add_watches(due, waiters)
         for prefixes in self._by_prefix.values():
             for waiters in prefixes.values():
-                _gather(due, waiters)
+                _add_watches(due, waiters)
         return due
 
     def _finish(self, due: Collection[Wait]) -> None:
@@ -348,7 +352,10 @@ class Watches:
             wait.callback()
 
     def _place(self, key: Key) -> tuple[dict[object, _Waiters], object]:
-        """Return the dictionary that holds the watches of a watch key, and the key under which it holds them."""
+        """
+        Return C{(dictionary, name)} such that C{dictionary[name]} is where the watches of a watch key are stored. The
+        dictionary for a prefix's length is created if it is missing.
+        """
         kind, name = key
         if kind == _PREFIX:
             return self._by_prefix.setdefault(len(name), {}), name  # type: ignore[arg-type, return-value]
@@ -370,7 +377,7 @@ def _leave(places: dict, name: object, wait: Wait) -> None:  # type: ignore[type
             del places[name]
 
 
-def _gather(due: dict[Wait, None], waiters: _Waiters) -> None:
+def _add_watches(due: dict[Wait, None], waiters: _Waiters) -> None:
     """Add the watches of one key, which are a single watch or a dictionary of several, to the ordered set C{due}."""
     if type(waiters) is dict:
         due.update(waiters)

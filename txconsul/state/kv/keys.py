@@ -4,8 +4,8 @@ The key-value store.
 Indexes: an index is a position in the Raft log, and the argument C{index} of a write is that of its log entry. A read
 reports the index at which its data last changed, and a blocking query (a long poll) waits for a higher one. A
 I{tombstone} records the index at which a key was deleted. An entry has its own index. A prefix has the highest index of
-its entries and of the tombstones below it, or, if there are none, that of the whole store. So writes elsewhere never
-change the index of a prefix. A write that changes nothing keeps the index and wakes no blocking query.
+its entries and of the tombstones below it, so writes elsewhere do not change it. Only a prefix with neither has the
+index of the whole store. A write that changes nothing keeps the index and wakes no blocking query.
 
 Locks: a client locks a key with its I{session}. An entry's C{session} is the holder's ID, and its C{lock_index} counts
 how often the lock was acquired.
@@ -175,6 +175,7 @@ class KVStore:
         if len(entries) <= LIST_ROWS_MAX:
             whole = entries.names()
             return self._index(prefix, entries), [*cut(whole, len(prefix), separator)] if separator else whole
+        # Cutting can merge many keys into few names. So compute the first names, and return a list if those are all.
         names = KeyNames(entries, len(prefix), separator)
         first = [*islice(names, LIST_ROWS_MAX + 1)]
         return self._index(prefix, entries), first if len(first) <= LIST_ROWS_MAX else names
@@ -218,33 +219,34 @@ class KVStore:
 
         A tombstone records the index of a deletion, so that deleting a key raises the index of its prefixes. The
         tombstone of a shorter key counts too, because it may stand for a deleted tree that contained the prefix.
-        Tombstones up to the index C{reaped} have expired, and do not count.
+        Tombstones up to the index C{reaped} have expired, and do not count. A range's C{newest()} is the highest index
+        of its rows, or 0.
 
         @param entries: the entries with this prefix.
         """
         if not prefix:
             return self.index
-        stones = self._tables.tombstones
-        if not stones:
+        tombstones = self._tables.tombstones
+        if not tombstones:
             return entries.newest() or self.index
-        below, reaped = stones.ordered.range(prefix).newest(), self._tables.reaped
+        below, reaped = tombstones.ordered.range(prefix).newest(), self._tables.reaped
         if not entries and below <= reaped:
             return self.index
-        buried = max(below, self._newest_tombstone_around(prefix))
-        return max(entries.newest(), buried if buried > reaped else 0)
+        deleted_at = max(below, self._newest_tombstone_of_shorter_key(prefix))
+        return max(entries.newest(), deleted_at if deleted_at > reaped else 0)
 
-    def _newest_tombstone_around(self, prefix: bytes) -> int:
+    def _newest_tombstone_of_shorter_key(self, prefix: bytes) -> int:
         """
         Return the highest index of a tombstone whose key is a proper prefix of C{prefix}, or 0.
 
-        It walks the sorted tombstones, and skips the lengths that no tombstone has. Looking up every length would take
-        time that is quadratic in the length of C{prefix}.
+        Looking up C{prefix[:length]} for every length would take quadratic time. So each round finds the first
+        tombstone that sorts at or after C{prefix[:length]}. If its key shares n bytes with C{prefix}, no other one
+        matches at a length up to n, since that would have been found first. The next round tries the length n + 1.
         """
-        stones, newest, length = self._tables.tombstones, 0, 0
-        # ordered.next returns the first key that is not below its argument.
-        while (key := stones.ordered.next(prefix[:length])) is not None and key < prefix:
+        tombstones, newest, length = self._tables.tombstones, 0, 0
+        while (key := tombstones.ordered.next(prefix[:length])) is not None and key < prefix:
             if prefix.startswith(key):
-                newest = max(newest, stones.get(key) or 0)
+                newest = max(newest, tombstones.get(key) or 0)
             length += common_prefix_length(prefix[length:], key[length:]) + 1
         return newest
 
@@ -257,7 +259,6 @@ class KVStore:
         @param index: the Raft index of the write.
         @param update_session: whether to store C{entry.session} too. Otherwise the key keeps the session that has
             locked it.
-
         @return: the stored entry; with its old index if nothing changed.
         """
         key = entry.key
@@ -349,7 +350,7 @@ class KVStore:
     def release(self, index: int, keys: Keys) -> None:
         """
         Release the locks on keys, whichever session holds them. One session may hold thousands, so this writes the rows
-        directly instead of calling L{set}.
+        directly instead of calling L{set}. An empty value is stored as None, as in every write.
         """
         find, put = self._find, self._tables.kv.put
         for key in keys:
@@ -395,7 +396,7 @@ class KVStore:
             tables.indexes.put("tombstones", index)
         else:
             # The whole store was deleted. Consul cannot load a snapshot that has a tombstone with an empty key, so
-            # remove all tombstones instead. Every prefix then reports the store's index, which rises below.
+            # remove all tombstones instead. Every prefix then reports the store's index, which is raised next.
             tables.tombstones.remove_prefix(b"")
         tables.indexes.put("kvs", index)
 
@@ -415,9 +416,11 @@ class KVStore:
         """
         Remove the tombstones with an index of at most C{up_to} from memory, and yield after each part of the table.
         """
-        stones = self._tables.tombstones
-        for keys, indexes in stones.ordered.range().parts():
+        tombstones = self._tables.tombstones
+        for keys, indexes in tombstones.ordered.range().parts():
             for key in [key for key, index in zip(keys, indexes, strict=True) if index <= up_to]:
-                if (stones.get(key) or up_to + 1) <= up_to:  # unless it was deleted again in the meantime
-                    stones.drop(key)
+                # The range shows the table as it was before the first step. Skip a tombstone that is gone by now, or
+                # that has a newer index because its key was deleted again.
+                if (tombstones.get(key) or up_to + 1) <= up_to:
+                    tombstones.drop(key)
             yield
