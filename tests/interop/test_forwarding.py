@@ -61,6 +61,7 @@ ANSWERS = {
     "0a010203.addr.dc1.consul A": ["10.1.2.3"],
     "host.service.consul SRV": HOST,
     "host.service.consul A": ["192.0.2.1", "app.example.com."],
+    "blue.host.service.dc1.consul A": ["192.0.2.1", "app.example.com."],  # a cached CNAME could hide the SRV record
     "blue.host.service.dc1.consul SRV": HOST,
     "_host._tcp.service.consul SRV": HOST,
     "host.query.consul SRV": HOST,
@@ -122,8 +123,13 @@ class ForwardingTests(DiscoveryTestCase):
             self.api("POST", "/v1/query", {"Name": name, "Service": {"Service": name}})
 
     def more_configuration(self) -> dict[str, Any]:
-        """Give the agent a recursor, except for unbound, which follows CNAME records itself."""
-        return {} if self.id().endswith("unbound") else {"recursors": ["{}:{}".format(*self.upstream)]}
+        """
+        Give the agent a recursor, except for unbound, which follows CNAME records itself.
+
+        The services with CNAME records get a TTL, so that the content of a resolver's cache does not depend on timing.
+        """
+        recursors = [] if self.id().endswith("unbound") else ["{}:{}".format(*self.upstream)]
+        return {"recursors": recursors, "dns_config": {"service_ttl": {"host": "10m", "alias": "10m"}}}
 
     def recipe(self, name: str) -> str:
         """Return the manual's lines for a resolver, with the address of this agent."""

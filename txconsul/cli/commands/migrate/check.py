@@ -114,8 +114,9 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
     if names := _services_with_host_names(store):
         more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
         yield (
-            "If Unbound has a stub-zone for Consul's domain, replace it with a forward-zone. Otherwise it will find no "
-            f"SRV records of the services whose address is a host name: {', '.join(names[:_NAMES_MAX])}{more}."
+            "If Unbound has a stub-zone for Consul's domain, replace it with a forward-zone that has "
+            "forward-no-cache. Otherwise it will find no SRV records of the services whose address is a host name: "
+            f"{', '.join(names[:_NAMES_MAX])}{more}."
         )
     yield (
         "The requests of your programs were not checked. txconsul limits request bodies to between 128 KiB and 8 MiB, "
