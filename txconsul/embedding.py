@@ -265,14 +265,14 @@ class AgentService(Service):
         @raise RuntimeError: the agent is running, or its stop is not complete.
         @raise ConfigurationError: the configuration was read again, as it is for each restart, and has become invalid.
         """
-        if self._run.is_over:
+        if self._run.is_over:  # this is a restart
             self._configuration = self._read()
             self._run = _Run(self._on_stopping)
         elif self._run.has_started:
             raise RuntimeError("the agent is still running")
         elif not self._configuration.is_secured and _looks_secured(self._configuration.data_dir):
-            # The data directory is that of an agent of a secured cluster, but the configuration does not say so.
-            # It was read too early: after twistd --rundir, a relative path names another directory.
+            # The configuration was read before twistd --rundir made a relative data directory name another place. That
+            # place has a secured agent's data, so read the configuration again, or the agent would start without ACLs.
             self._configuration = self._read()
         super().startService()
         # `origins` has the keys that a file, a flag or the application has set.
@@ -358,7 +358,7 @@ class AgentService(Service):
 
     def _on_stopping(self) -> None:
         """
-        Mark this service as not running, and end the reservations of its ports. The run calls this when a stop begins.
+        Clear the C{running} flag of this service, and end the reservations of its C{"free"} ports, when a stop begins.
         """
         super().stopService()
         self._free_ports.release()
@@ -381,13 +381,13 @@ def _looks_secured(data_dir: str) -> bool:
 
 def _client_addresses(configuration: AgentConfiguration) -> set[str]:
     """
-    Return each C{host:port} and socket path that a Python client in this process may use for the agent's HTTP API. They
-    tell which of the process's registrations were made at this agent.
+    Return each C{host:port} and socket path that a Python client in this process may use for the agent's HTTP API. A
+    service that such a client has registered belongs to this agent if the client uses one of these addresses.
     """
     addresses: set[str] = set()
     for address in (*configuration.http_addresses, *configuration.https_addresses):
         hosts = {address.host}
-        if is_wildcard(address.host):
+        if is_wildcard(address.host):  # such as 0.0.0.0, which clients reach under any address of this machine
             hosts |= {"127.0.0.1", "::1", configuration.advertise_address}
         if hosts & {"127.0.0.1", "::1"}:
             hosts.add("localhost")
@@ -439,11 +439,11 @@ class _Run:
     @ivar is_over: whether the stop is complete.
     @ivar _service: starts and stops the agent. It can exist before the agent does: with C{auto_config}, it first
         fetches the configuration from the servers.
-    @ivar _on_stopping: tells the L{AgentService} that a stop has begun.
+    @ivar _on_stopping: marks the L{AgentService} as not running. It is called when a stop begins, maybe more than once.
     @ivar _reactor: the agent's own reactor, which runs within the application's. None before the start.
     @ivar _failure: the first error of this run.
-    @ivar _addresses: the addresses of the agent's HTTP API. They tell which of the services that this process has
-        registered with the Python client's C{Registration} belong to this agent.
+    @ivar _addresses: the addresses of the agent's HTTP API. They identify the I{application's services}: those that
+        this process has registered at this agent with the Python client's C{Registration}.
     @ivar _is_terminating: whether L{terminate} was called. The agent may still be deregistering services or leaving.
     @ivar _is_stopping: whether the stop itself has begun.
     """
@@ -489,11 +489,10 @@ class _Run:
                 configuration,
                 reactor,
                 network,
-                # An environment that leaves the settings of the application's process unchanged.
-                shared_process(),
-                self._on_failure,
-                self._stop,
-                partial(self._on_made, reactor),
+                shared_process(),  # an environment that leaves the settings of the application's process unchanged
+                self._on_failure,  # called if the agent cannot continue
+                self._stop,  # called when the agent has left the cluster
+                partial(self._on_made, reactor),  # called with the agent when it is built
                 reread,
             )
         except Exception:
@@ -502,18 +501,18 @@ class _Run:
         self._service.startService()
 
     def _on_made(self, reactor: NestedReactor, agent: Agent) -> None:
-        """Keep the agent that was just built, and report in a later turn when it listens and when it is ready."""
+        """Keep the newly built agent. Fire C{listening} and C{ready} one turn after the agent's own Deferreds fire."""
         self.agent = agent
 
         def report(outcome: _Outcome) -> None:
-            if not self._is_stopping:
+            if not self._is_stopping:  # otherwise the end of the stop makes the outcome fail
                 outcome.fire()
 
         agent.listening.addCallback(lambda _: reactor.callLater(0, report, self.listening))
         agent.ready.addCallback(lambda _: reactor.callLater(0, report, self.ready))
 
     def terminate(self) -> None:
-        """Stop as at SIGTERM, after deregistering the application's services. Later calls do nothing."""
+        """Deregister the application's services, and then stop the agent as SIGTERM would. Later calls do nothing."""
         if self._is_terminating:
             return
         self._is_terminating = True
@@ -540,7 +539,7 @@ class _Run:
 
     def _terminate(self) -> None:
         """Leave the cluster if the configuration asks for that at SIGTERM, and then stop."""
-        agent = self._serving_agent()
+        agent = self._serving_agent()  # None before the ports are open and during a stop; there is then no leave
         # leave_at returns a Deferred of the leave, or None if the agent is not to leave at this signal.
         left = None if agent is None else agent.leaving.leave_at(signal.SIGTERM)
         if left is None:
@@ -549,7 +548,7 @@ class _Run:
             left.addBoth(lambda _: self._stop())
 
     def _leave(self) -> None:
-        """Leave the cluster, which ends with a stop. An agent that has not finished its start only stops."""
+        """Leave the cluster, after which the agent itself calls L{_stop}. If its ports are not open yet, only stop."""
         agent = self._serving_agent()
         if agent is None:
             self._stop()

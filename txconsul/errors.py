@@ -462,12 +462,12 @@ def drop_frames(reason: BaseException) -> None:
     errors: list[BaseException | None] = [reason]
     if hasattr(reason, "tb"):  # a Failure, which is not imported so that commands start quickly
         errors, reason.tb = [reason.value], None  # type: ignore[attr-defined]
-    # The list grows during the loop, by the causes that it does not have yet.
+    # The loop appends each error's causes to the list, and so visits them too. It adds none twice, in case of a cycle.
     for error in errors:
         if error is not None:
             error.__traceback__ = None
             errors += [cause for cause in (error.__cause__, error.__context__) if cause not in errors]
-            if error.__suppress_context__:  # it is never shown, and may refer to this error
+            if error.__suppress_context__:  # a suppressed context is never shown, and may refer back to this error
                 error.__context__ = None
 
 
@@ -494,7 +494,7 @@ def is_tls_error(error: object) -> bool:
 
 def is_outage(error: object) -> bool:
     """
-    Return whether an error should be counted as a failure of this agent to serve a request.
+    Return whether a request that has failed with this error counts in the agent's metric C{requests.failed}.
 
     A client's mistake and a cancelled request do not count. Neither does an error that another server has returned,
     because that server counts it.

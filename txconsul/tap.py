@@ -96,8 +96,9 @@ class Options(dict[str, object]):
         """
         Parse the flags, and read the configuration files.
 
+        @param options: the words after C{txconsul} on the command line.
         @raise UsageError: a flag is invalid; C{twist} ends with status 64.
-        @raise SystemExit: the configuration is invalid; C{twist} ends with status 1.
+        @raise SystemExit: the configuration is invalid (status 1), or the help was requested and printed (status 0).
         """
         # SIGHUP and SIGUSR1 would end the process now, so they are held back until the agent has handlers for them.
         hold_signals()
@@ -122,7 +123,8 @@ class Options(dict[str, object]):
     def resolve_paths(self, directory: str) -> None:
         """
         Make the paths of configuration files, TLS files and the data directory absolute, because C{twistd} has changed
-        the working directory for C{--rundir}.
+        the working directory for C{--rundir}. This replaces C{configuration}, and also C{reread}, so that a reload uses
+        the same paths.
 
         Earlier releases of txconsul wrote some files of a relative data directory below the new working directory. If
         such files exist, the data directory stays relative, and a warning asks the operator to move them.
@@ -136,13 +138,13 @@ class Options(dict[str, object]):
         files = tuple(os.path.join(directory, path) for path in configuration.files)
         self.configuration = configuration = msgspec.structs.replace(configuration, files=files)
         flags = replace(flags, config_files=tuple(os.path.join(directory, path) for path in flags.config_files))
-        # `data_dir` is the data directory seen from the original working directory, and `other` is the same setting
+        # `data_dir` is the data directory seen from the original working directory, and `in_rundir` is the same setting
         # seen from the new one. They differ only for a relative path.
-        data_dir, other = Path(directory, configuration.data_dir), Path(configuration.data_dir).resolve()
-        if configuration.data_dir and data_dir.resolve() != other:
-            if _has_agent_files(other):  # earlier releases wrote some files there, which are needed
+        data_dir, in_rundir = Path(directory, configuration.data_dir), Path(configuration.data_dir).resolve()
+        if configuration.data_dir and data_dir.resolve() != in_rundir:
+            if _has_agent_files(in_rundir):
                 text = "Because of --rundir, some files are in {other}. Stop the agent, and move them to {data_dir}"
-                _log.warn(text, other=other, data_dir=data_dir)
+                _log.warn(text, other=in_rundir, data_dir=data_dir)
             else:
                 # With -config-expand, text such as ${env:NAME} in a value is replaced. The path must stay as it is.
                 value = escape_references(str(data_dir)) if flags.config_expand else str(data_dir)
@@ -241,7 +243,9 @@ class _AgentProcess(MultiService):
     @ivar is_under_twistd: whether the command is C{twistd}, and not C{twist}.
     @ivar _directory: the working directory in which the configuration was validated. C{twistd} changes to another one
         afterwards if it has C{--rundir}.
-    @ivar _logs: sets up where the log is written.
+    @ivar _options: the agent's parsed flags and its configuration. Their C{parent} has the options of C{twist} or
+        C{twistd} itself.
+    @ivar _logs: opens and closes the destinations of the log: that of C{twist} or C{twistd}, a log file, and syslog.
     """
 
     def __init__(self, options: Options, logs: TwistLogs) -> None:
@@ -268,9 +272,10 @@ class _AgentProcess(MultiService):
         @raise SystemExit: under C{twist}, the agent cannot be made, for example because its data directory cannot be
             used. Under C{twistd}, such an error is logged, and the process then ends with status 1.
         """
-        # The command that has started a daemon waits from now until the agent reports that its ports are open.
+        # If this process is a daemon, make the twistd command that has launched it wait until the ports are open.
         process_status(self._reactor).starting()
-        # After --rundir, relative paths still refer to the original directory, provided that this user may enter it.
+        # After --rundir, relative paths should still refer to the original directory. So make them absolute, and build
+        # the agent in that directory. That is possible only if the user that twistd has switched to may enter it.
         has_moved = self._directory != os.getcwd() and os.access(self._directory, os.X_OK, effective_ids=True)
         try:
             if has_moved:
@@ -287,13 +292,14 @@ class _AgentProcess(MultiService):
     def _add_agent(self) -> None:
         """Set up the logs, build the agent as a child service, and install its signal handlers."""
         configuration, reactor = self._options.configuration, self._reactor
-        file = log_file(configuration)
+        file = log_file(configuration)  # None unless the setting `log_file` is set; SIGHUP reopens it
         logs = self._logs.add_destinations(file, syslog(configuration))
-        # The agent calls this when its ports are open, so that the command that has started a daemon can exit.
+        # The agent calls this when its ports are open, so that the twistd command that has launched a daemon can exit.
         started = process_status(reactor).started
         agent = assemble(configuration, reactor, self._fail, self._options.reread, listening=started, logs=logs)
         agent.setServiceParent(self)
-        # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
+        # Replace twist's signal handlers once the reactor has installed them. Under those, the process would end by the
+        # signal itself, and SIGHUP would kill it. The three functions are for SIGHUP, SIGINT or SIGTERM, and SIGUSR1.
         reactor.callWhenRunning(
             handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics
         )
@@ -302,7 +308,7 @@ class _AgentProcess(MultiService):
         """End the process with an error status because the agent has failed, and close the logs at the shutdown."""
         # If the cause is an entry of the Raft log that could not be applied, repeat that error as the last log line.
         self._reactor.addSystemEventTrigger("after", "shutdown", repeat_failed_entry, reason)
-        # The process will end without its exit handlers.
+        # fail() ends the process without running its exit handlers, so the logs must be closed before that.
         self._reactor.addSystemEventTrigger("after", "shutdown", self._logs.close)
         process_status(self._reactor).fail(reason.getErrorMessage())
 
@@ -321,6 +327,7 @@ def makeService(options: Options) -> IService:
     logs = TwistLogs(options.configuration.log)
     service = _AgentProcess(options, logs)
     if not service.is_under_twistd:
+        # twist opens the log itself later, so put the agent's level and format into twist's own options.
         logs.configure_twist(options.parent)
         return service
     try:

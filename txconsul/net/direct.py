@@ -66,6 +66,7 @@ class DirectPort:
     """
     A listening socket. It starts and stops the factory, as Twisted's ports do.
 
+    @param listener: a non-blocking socket that is bound and listens already.
     @param poller: watches the accepted connections, and calls them when they can read or write.
     @param unlink: the path of a unix socket, which is removed when listening ends. It is empty if there is none to
         remove.
@@ -89,7 +90,7 @@ class DirectPort:
         """Start the factory, and begin to accept connections."""
         self._open = True
         self._factory.doStart()
-        self._resume_accepting()
+        self._resume_accepting()  # adds this port to the reactor's readers
 
     def stopListening(self) -> Deferred[None]:
         """Close the listening socket at once. The connections that it has accepted stay open."""
@@ -137,7 +138,7 @@ class DirectPort:
                 if error.errno in _EXHAUSTED:
                     self._pause(error)
                     return
-                if not self._open:
+                if not self._open:  # the error means that this port is closed
                     return
                 continue  # the client has already disconnected
             self._start_connection(connected, name)
@@ -172,9 +173,10 @@ class DirectPort:
     def _pause(self, error: OSError) -> None:
         """
         Stop accepting connections for L{ACCEPT_PAUSE_SECONDS}, because the process or the system is out of resources.
+        The socket stays readable while connections wait, so without a pause the reactor would retry in every turn.
         """
         _log.error("accepting no connections for {seconds} s: {error}", seconds=ACCEPT_PAUSE_SECONDS, error=error)
-        # A LimitedFactory has a limit on its connections, which also keeps count of such failures.
+        # A LimitedFactory limits the number of its connections. Its `limit` object also counts the failures to accept.
         if isinstance(self._factory, LimitedFactory):
             self._factory.limit.count_failure(f"accept: {error.strerror}")
         self._reactor.removeReader(self)
@@ -211,11 +213,12 @@ class DirectNetwork:
     @param reactor: an L{IReactor} whose C{seconds()} is monotonic.
     @param poller: watches the sockets of all connections, and calls them when they can read or write. By default each
         port gets a poller of its own.
-    @param early: sockets that are listening already, by endpoint string. L{listen} uses one of them instead of opening
-        a new socket.
+    @param early: sockets that were opened before the agent's code was loaded, by endpoint string. Clients that connect
+        so early then wait instead of being refused. L{listen} uses such a socket instead of opening a new one.
     @ivar _outgoing: the poller for the connections that this process opens.
     @ivar _others: the network of Twisted's endpoints, which gets the other endpoint strings, and resolves host names.
-    @ivar _has_endpoints: whether the module of Twisted's endpoints has been imported.
+    @ivar _endpoints_are_imported: whether the module of Twisted's endpoints has been imported. To save memory, it is
+        imported only for the first connection that needs it.
     """
 
     def __init__(
@@ -228,10 +231,10 @@ class DirectNetwork:
         # wait behind others, so by default the reactor watches them itself.
         self._outgoing = poller or ReactorPoller(reactor)
         self._others = ReactorNetwork(reactor, SystemLookups(reactor).resolve_all)
-        self._has_endpoints = _ENDPOINTS in sys.modules
+        self._endpoints_are_imported = _ENDPOINTS in sys.modules
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
-        """Listen on a server endpoint string, and return a Deferred of the port; see L{INetwork.listen}."""
+        """Listen on a server endpoint string such as C{tcp:8500}, and return a Deferred of the port."""
         early = self._early.pop(description, None)
         if early is not None:
             return succeed(self._start_port(early, factory))
@@ -247,7 +250,7 @@ class DirectNetwork:
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         """
-        Connect to a client endpoint string, and return a Deferred of the protocol; see L{INetwork.connect}.
+        Connect to a client endpoint string, and return a Deferred of the protocol that C{factory} has built.
 
         An IP address is connected to directly, and a host name is resolved first. Other kinds of endpoints go to
         Twisted.
@@ -256,7 +259,7 @@ class DirectNetwork:
         destination = parse_destination(description)
         if destination is None:
             if (target := parse_tcp(description)) is not None and target.is_name:
-                # It tries the name's addresses by calling this method again, with an IP address in the string.
+                # NameConnector calls this method again for the name's addresses, with an IP address in the string.
                 return NameConnector(target, factory, self.resolve_all(target.host), self.connect, self.clock).connected
             return self._connect_by_endpoint(description, factory)
         attempt = ConnectionAttempt(destination, factory, self.clock, self._outgoing)
@@ -268,11 +271,11 @@ class DirectNetwork:
         Connect with Twisted's endpoints. The first time, a thread imports their module, so that the reactor does not
         wait for the disk.
         """
-        if self._has_endpoints:
+        if self._endpoints_are_imported:
             return self._others.connect(description, factory)
 
         def connect(_: object) -> Deferred[IProtocol]:
-            self._has_endpoints = True
+            self._endpoints_are_imported = True
             return self._others.connect(description, factory)
 
         reactor = self._others.clock
@@ -295,7 +298,12 @@ class DirectNetwork:
     def _listen_tcp(
         self, kind: str, positional: list[str], named: dict[str, str], factory: IProtocolFactory
     ) -> DirectPort:
-        """Open a TCP port from the parsed arguments of a C{tcp:} or C{tcp6:} endpoint string."""
+        """
+        Open a TCP port from the parsed arguments of an endpoint string. Without the argument C{interface}, it listens
+        on all addresses.
+
+        @param kind: the string's prefix, C{"tcp"} or C{"tcp6"}.
+        """
         port = int(_required_argument("port", positional, named))
         interface = named.get("interface", "::" if kind == "tcp6" else "")
         try:

@@ -60,7 +60,9 @@ class ThrottledLog:
     def emit(self, level: Any, subject: object, text: str, /, **values: object) -> bool:
         """
         Log a line, unless its subject was already logged in this interval, or the interval has had too many lines of
-        this kind. The next line that is logged says how many were left out.
+        this kind. The next line that is logged says how many were left out. When that number has reached
+        L{FIRST_COUNT}, a line is logged despite these limits to report it. Each further report in the same interval
+        needs ten times as many.
 
         @param subject: what the line is about, such as a host; None to log repeated lines too, up to the limit.
         @param text: the format. It must be a constant, since it identifies the kind.
@@ -78,7 +80,7 @@ class ThrottledLog:
             kind.left_out += 1
             return False
         else:
-            # So many lines were left out that this one is logged to report them. The next report needs ten times more.
+            # So many lines were left out that this one is logged to report them.
             kind.report_at *= 10
         shown = {name: _shorten(value) for name, value in values.items()}
         if kind.left_out:

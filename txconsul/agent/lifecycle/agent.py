@@ -62,7 +62,10 @@ if TYPE_CHECKING:
 
 
 def reopen_log(log_file: LogFile | None, worker: Worker) -> None:
-    """Reopen C{log_file} in the worker thread, since it may have been rotated. An error is logged."""
+    """
+    Reopen C{log_file} in the worker thread, since it may have been rotated. An error is logged. Do nothing if the agent
+    has no log file, or if an earlier reopening still waits in the worker's queue.
+    """
     if log_file is not None and not log_file.awaits_reopening:
         log_file.awaits_reopening = True
         worker.run(log_file.reopen).addErrback(
@@ -78,12 +81,18 @@ class Agent(ReportingMultiService):
     mostly shortcuts to these parts.
 
     @ivar _basic: the parts that need no other agents, such as the clock, the metrics and the data directory.
-    @ivar _cluster: the parts that reach other agents: TLS, transports, gossip, and connections to servers.
+    @ivar _cluster: the parts that reach other agents: TLS, gossip, connections to servers, and transports. A transport
+        is a way to reach other agents, such as a proxy or a tunnel, and may need time to start.
     @ivar _requests: the delegate with its door, and the agent cache.
     @ivar _local_parts: the parts that run the agent's own services and checks, and write them to the catalog.
     @ivar _serving: the HTTP API and the ports for clients.
     @ivar _protection: warns if security settings differ from those of earlier starts. None without a data directory.
     @ivar _certificate: gets the agent's certificate from the servers, with C{auto_encrypt} or C{auto_config}.
+    @ivar _starting: the Deferred of L{_start}, which fires when the transports and the child services have started.
+        None before L{startService}.
+    @ivar stored: the data that a client agent keeps on disk, so that it can restart while no server responds.
+    @ivar leaves: the leaf certificates of the agent's services in the service mesh.
+    @ivar leaving: makes the agent leave the cluster gracefully.
     @ivar secured_parts: the additional parts in a secured cluster, where each agent has a key and a certificate of its
         own. None in any other cluster.
     """
@@ -108,20 +117,23 @@ class Agent(ReportingMultiService):
         """
         Build all parts of the agent from its configuration, and connect them. They start with L{startService}.
 
+        @param stores: the opened storage of the data directory, such as the Raft log, and the worker threads for
+            blocking work. C{stores.configuration} is the thread that reads configuration files.
+        @param network: the object through which the agent listens and connects. It also has the clock.
         @param environment: randomness, the time of day and the process.
         @param failed: called once if the agent cannot continue; it must stop the process.
         @param reread: reads the configuration again, for a reload.
-        @param change_log_level: changes the log level; None if another part decides that.
-        @param ended: called when the agent has left; it must stop the process.
+        @param change_log_level: changes the log level; None if a reload does not change it.
+        @param ended: called when the agent has left the cluster; it must stop the process.
         @param received: with C{auto_config}, the configuration that the servers have sent. C{configuration} already
             includes its settings.
         @param secured: in a secured cluster, the agent's credentials.
         """
         super().__init__()
         clock = network.clock
-        # If a server has lost its Raft data, restrict() turns `bootstrap` off, so that it founds no second cluster.
-        # A reload is compared with the configuration as it was read.
         as_read = configuration
+        # `earlier` is what the data directory records about earlier starts. If that shows that a server has lost its
+        # Raft data, restrict() turns `bootstrap` off, so that the server does not found a second cluster.
         earlier = EarlierStarts(configuration, stores, secured) if configuration.data_dir else None
         configuration = configuration if earlier is None else earlier.restrict(configuration)
         self._configuration = configuration
@@ -136,10 +148,11 @@ class Agent(ReportingMultiService):
             configuration,
             reread,
             self._reloadable,
-            lambda new: self._requests.token_guard.check_reload(new.acl.tokens),
+            lambda new: self._requests.token_guard.check_reload(new.acl.tokens),  # may refuse the new configuration
             stores.configuration,
             TimeSlicer(clock).run,
             self._reload_job,
+            # After a reload, warn of settings that differ from those read at the start, but need a restart.
             lambda new: warn_of_unapplied(self._basic.warnings, as_read, new),
         )
 
@@ -147,7 +160,7 @@ class Agent(ReportingMultiService):
         self._cluster = cluster = ClusterParts(basic)
         self._requests = requests = RequestParts(basic, cluster)
         self._local_parts = local = LocalParts(basic, cluster, requests)
-        departing = requests.delegate.departing
+        departing = requests.delegate.departing  # takes a server out of its Raft group; None in a client agent
         self.leaving = GracefulLeave(configuration, cluster.pools, clock, ended, departing, local.catalog.leave)
         self._serving = serving = ServingParts(basic, cluster, requests, local, self.reloading, self.leaving)
 
@@ -168,19 +181,21 @@ class Agent(ReportingMultiService):
             from txconsul.agent.lifecycle.parts.secured import SecuredParts
 
             self.secured_parts = SecuredParts(
-                secured, basic, cluster, requests, self.reloading, self._certificate_users
+                secured, basic, cluster, requests, self.reloading, self._reloadable_for_new_certificate
             )
+            # In a secured cluster, a leave is reported to the servers before gossip announces it.
             self.leaving.report = self.secured_parts.presence.leave
         elif configuration.tls.automatic:
             from txconsul.agent.lifecycle.parts.certificate import add_certificate
 
             self._certificate = add_certificate(
-                basic, cluster, requests, local, self.reloading, received, self._certificate_users
+                basic, cluster, requests, local, self.reloading, received, self._reloadable_for_new_certificate
             )
         elif self.tls.is_mutual and not configuration.server:
             # This agent has certificate files, but must also accept agents whose certificates the servers have issued.
             MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, clock).setServiceParent(self)
         if configuration.connect.enable_mesh_gateway_wan_federation:
+            # Reach other datacenters through mesh gateways. The second argument starts external programs.
             cluster.federate_by_gateways(self.server.store, local.check_environment.start)
         # The cursors record what each watch has last reported to its handler.
         cursors = Cursors(configuration.data_dir or None, basic.file_writer)
@@ -199,7 +214,7 @@ class Agent(ReportingMultiService):
 
     def _make_watcher(self, cursors: Cursors, watch: ConfiguredWatch) -> Watcher:
         """Return the service that runs one of the configuration's C{watches}, and calls its handler for each change."""
-        if watch.shell:
+        if watch.shell:  # the watch has a shell command in the field `handler`, instead of a list in `args`
             self._log.warn("The 'handler' field in watches has been deprecated and replaced with the 'args' field")
         handler = handler_of(watch, self._local_parts.check_environment.start, self._basic.network)
         return Watcher(watch, self._serving.api, handler, cursors, self._basic.clock, self._basic.servers_back)
@@ -238,11 +253,13 @@ class Agent(ReportingMultiService):
         """
         Handle SIGHUP: reopen the log files, which may have been rotated, and reload the configuration. The logs come
         first, since the reload may fail.
+
+        @param log_file: the file of the setting C{log_file}, or None if that is not set.
         """
-        if self._waits_for_networks:
+        if self._is_starting_transports:
             self._log.warn("No reload: the agent still waits for the start of a transport")
             return
-        if self.running:
+        if self.running:  # after the stop, the worker thread accepts no more work
             reopen_log(log_file, self._basic.stores.log_file)
         self._serving.auditing.reopen()
         self.reloading.hang_up()
@@ -264,12 +281,15 @@ class Agent(ReportingMultiService):
 
     def _reloadable(self) -> list[Part]:
         """
-        Return the steps of a reload, in their order. Each is a function that gets the new configuration, may refuse it,
-        and returns a function that applies the change. C{at_once} makes a step that has nothing to check beforehand.
+        Return the functions that reload the parts of the agent, in their order.
+
+        A reload has two phases. First, each function gets the new configuration, and either raises an error or returns
+        a function that applies its change. If none has raised, the changes are then applied. C{at_once} wraps a change
+        that has nothing to check in the first phase.
         """
         parts = [
             self._keep_secured,
-            # Services and checks change first. A definition can still be refused while it is applied, and the other
+            # Services and checks change first, because only their change can still fail in the second phase. The other
             # settings must then stay as they are.
             at_once(
                 lambda configuration: self._local_parts.registrations.loader.reload_in_steps(
@@ -277,8 +297,8 @@ class Agent(ReportingMultiService):
                 )
             ),
             self.tls.prepare,
-            self._check_identities,
-            self._configured_watches,
+            self._check_identities,  # the TLS settings of health checks
+            self._prepare_watches,
             self._external_checks.prepare,
             at_once(lambda configuration: self.cache.limit(fetch_limits(configuration))),
             at_once(self._basic.cache_budget.change),
@@ -299,7 +319,10 @@ class Agent(ReportingMultiService):
         return parts
 
     def _keep_secured(self, configuration: AgentConfiguration) -> Change:
-        """Refuse a reload that would turn a secured agent into an unsecured one, or the reverse."""
+        """
+        Refuse a reload that would turn a secured agent into an unsecured one, or the reverse. For any other reload,
+        return a change that does nothing.
+        """
         if configuration.is_secured != self._configuration.is_secured:
             raise ConfigurationError("a reload cannot change whether the agent is in a secured cluster", "secure")
         return lambda: None
@@ -309,38 +332,40 @@ class Agent(ReportingMultiService):
         identity = check_identity(configuration, self.tls.issued_identity)
         return lambda: self._local_parts.check_environment.tls.change(*identity, check_tls_limits(configuration))
 
-    def _certificate_users(self) -> list[Part]:
+    def _reloadable_for_new_certificate(self) -> list[Part]:
         return [self._check_identities, *self.listeners.certificates()]
 
-    def _configured_watches(self, configuration: AgentConfiguration) -> Change:
+    def _prepare_watches(self, configuration: AgentConfiguration) -> Change:
         watches = configured_watches(configuration.watches)
         return lambda: self._watchers.change(watches)
 
     def _change_node_meta(self, configuration: AgentConfiguration) -> None:
-        """Apply a reloaded C{node_meta} to the agent's own description and to its registration in the catalog."""
+        """Apply a reloaded C{node_meta} to what C{/v1/agent/self} shows, and to the node's entry in the catalog."""
         if configuration.node_meta != self._configuration.node_meta:
-            now = self._configuration = msgspec.structs.replace(self._configuration, node_meta=configuration.node_meta)
-            self._serving.introspection.info = agent_info(now, self._basic.stores.node_id)
-            self._local_parts.catalog.change(registration_of(now, self._basic.stores.node_id))
+            new = self._configuration = msgspec.structs.replace(self._configuration, node_meta=configuration.node_meta)
+            self._serving.introspection.info = agent_info(new, self._basic.stores.node_id)
+            self._local_parts.catalog.change(registration_of(new, self._basic.stores.node_id))
 
     # ---- starting and stopping ----
 
     def startService(self) -> None:
         """
-        Join the gossip pools, start services and checks, open the ports, and only then write to the catalog. An error
-        ends the agent.
+        Begin the start, which continues in the background: open the gossip pools, load the services and checks, open
+        the ports, and join other agents.
+
+        An error ends the agent through its callback C{failed}. It is ignored during a stop, which cancels the start.
         """
         self._starting = Deferred.fromCoroutine(self._start())
         self._starting.addErrback(lambda reason: None if self._is_stopping else self._basic.failed(reason))
 
     @property
-    def _waits_for_networks(self) -> bool:
+    def _is_starting_transports(self) -> bool:
         return self._starting is not None and not self._starting.called
 
     async def _start(self) -> None:
         """
-        Write the PID file, log the start, and start the transports and then the child services. L{_open} continues in
-        the background.
+        Do the first half of the start: write the PID file, log the start, and start the transports and then the child
+        services. The second half, L{_open}, runs in the background and opens the ports for clients.
         """
         configuration = self._configuration
         # begin() prepares the process and returns its limit of open files, from which the ports get connection limits.
@@ -362,10 +387,10 @@ class Agent(ReportingMultiService):
         )
         if self._protection is not None:
             self._protection.compare()
-        await self._cluster.services.start(*self._cluster.used_networks)
+        await self._cluster.services.start(*self._cluster.used_networks)  # starts the transports
         super().startService()
-        DeferredList([self._has_servers, self.listening]).addCallback(self._servers_ready)
-        DeferredList([self._has_servers, self._loaded]).addCallback(self._write_to_catalog)
+        DeferredList([self._has_servers, self.listening]).addCallback(self._notify_systemd_of_readiness)
+        DeferredList([self._has_servers, self._loaded]).addCallback(self._start_parts_that_need_servers)
         Deferred.fromCoroutine(self._open()).addErrback(self._basic.failed)
 
     async def _open(self) -> None:
@@ -375,7 +400,8 @@ class Agent(ReportingMultiService):
         It first waits for the stored data, the gossip pools and, if the cluster issues one, the agent's certificate.
         """
         if not self._configuration.telemetry.retry_failed_connection:
-            await self._basic.telemetry.connect()  # so an unreachable metrics sink fails the start
+            # Without retries, a metrics sink that cannot be reached must make the start fail.
+            await self._basic.telemetry.connect()
         await self._basic.stored.when_loaded()
         await self.pools.when_open()
         if self._certificate is not None:
@@ -391,18 +417,20 @@ class Agent(ReportingMultiService):
         if self.secured_parts is not None:
             await self.secured_parts.on_listening()
         self._basic.cache_budget.measure()  # publishes the metrics of the caches, which all exist by now
-        if self.running:
+        if self.running:  # the agent may have stopped while the ports were opened
             joins = configured_joins(
                 self._configuration,
                 self.pools,
                 self._basic.network,
                 self._local_parts.check_environment.start,
-                # A client agent, or a read replica that has not joined yet, cannot know, and so assumes a leader.
+                # A client agent, and a read replica that has not joined Raft yet, cannot know whether there is a
+                # leader. They assume that there is one.
                 has_leader=lambda: (
                     not configuration.server or self.pools.waits_as_replica or self.server.context.status.leader_known
                 ),
                 leads=lambda: configuration.server and self.server.consensus.is_leader,
-                # The keys of a secured cluster keep other clusters away.
+                # A server that has had a leader is careful with the configured addresses, which may now belong to
+                # another cluster. A secured cluster needs no such care, because its keys keep other clusters out.
                 has_cluster=lambda: configuration.server and not configuration.is_secured and self.server.ready.called,
                 warnings=self._basic.warnings,
                 exhausted=self._basic.failed,
@@ -416,12 +444,15 @@ class Agent(ReportingMultiService):
                 self._basic.environment.notify("READY=1")
             self.listening.callback(None)
 
-    def _servers_ready(self, _: object) -> None:
+    def _notify_systemd_of_readiness(self, _: object) -> None:
         if not self._is_stopping:
             self._basic.environment.notify("READY=1")
 
-    def _write_to_catalog(self, _: object) -> None:
-        """Start the parts that need a server: watches, the sync with the catalog, and external checks."""
+    def _start_parts_that_need_servers(self, _: object) -> None:
+        """
+        Start the parts that need a server: watches, the sync with the catalog, and the checks of nodes without an
+        agent. An agent that has begun to leave does not start them, since the sync would register its node again.
+        """
         if self.running and not self.leaving.has_started:
             self._watchers.setServiceParent(self)
             self._local_parts.catalog.setServiceParent(self)
@@ -429,12 +460,15 @@ class Agent(ReportingMultiService):
 
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """See L{GracefulLeave.leave_at<txconsul.agent.lifecycle.graceful_leave.GracefulLeave.leave_at>}."""
-        return None if self._waits_for_networks else self.leaving.leave_at(signal_number)
+        return None if self._is_starting_transports else self.leaving.leave_at(signal_number)
 
     def stopService(self) -> Deferred[None]:
-        """Close the ports, finish the requests under way, and close everything else."""
+        """
+        Close the ports, finish the requests under way, and close everything else. Return a Deferred that fires when the
+        stop is complete.
+        """
         self._is_stopping = True
-        self._basic.environment.notify("STOPPING=1")
+        self._basic.environment.notify("STOPPING=1")  # for systemd
         self._log.info("Stopping")
         return Deferred.fromCoroutine(self._stop())
 
@@ -443,15 +477,16 @@ class Agent(ReportingMultiService):
         cancel(self._starting)
         self.reloading.stop()
         try:
-            if self.running:
+            if self.running:  # false if the start has not come as far as the child services
                 await self._stop_parts()
             await self._basic.file_writer.flush()
+            # The configuration from `auto_config` and the credentials of a secured agent have files of their own.
             if self._received is not None:
                 await self._received.flush()
             if self.secured is not None:
                 await self.secured.flush()
         finally:
-            await self._cluster.services.stop()
+            await self._cluster.services.stop()  # stops the transports
             if self._starting is not None:  # only a start writes the PID file
                 self._pid_file.remove()
             await self._basic.stores.close()
@@ -467,14 +502,16 @@ class Agent(ReportingMultiService):
         await self.listeners.close()
         self._watchers.stopService()
         await self._external_checks.stopService()
+        # Each of the next six calls makes one kind of blocking query or stream end.
         self.leaves.stopService()
         self.cache.close()
         self.delegate.door.close()
         self.local.wake_watchers()
         self._local_parts.user_events.wake()
         self._serving.introspection.end()
-        await self.listeners.finish()
-        if not self.leaving.has_started:  # a leave has already given the other agents time
+        await self.listeners.finish()  # waits for the HTTP responses
+        # A server also waits for its responses to other agents, unless a leave has already allowed time for them.
+        if not self.leaving.has_started:
             await self.delegate.finish()
         self._requests.coalescer.close()
         await super().stopService()

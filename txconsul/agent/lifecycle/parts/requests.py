@@ -76,7 +76,7 @@ class RequestParts:
         certificates, which read through that cache.
         """
         configuration, environment, clock, budget = basic.configuration, basic.environment, basic.clock, basic.budget
-        wait = configuration.default_query_time
+        wait = configuration.default_query_time  # how long a blocking query waits if it names no time
         self.proxy_tokens = basic.proxy_tokens
         self._owners = basic.owners
         self._stored_tokens: StoredTokens | None = None
@@ -88,16 +88,17 @@ class RequestParts:
         )
         self.delegate.setServiceParent(basic.parent)
         self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
-        # `load` measures whether this agent or its servers are busy.
+        # `load` measures whether this agent or its servers are busy. Give it its two sources of measurements.
         self.context.load.cpu_seconds = basic.environment.cpu_seconds
         self.context.load.ask_servers = partial(ask_servers, self.context, cluster.routing)
         self.token_guard = _token_guard(basic, self.delegate.door.call)
         cluster.pools.listen(self.delegate.on_event)
         if self.server is None and isinstance(resolver := self.context.token_resolver, RemoteTokenResolver):
-            # A client agent tells the servers about uses of cached tokens, which they would not see otherwise.
+            # The servers record when each token was last used. They do not see the uses of a token that a client agent
+            # has cached, so the agent reports those.
             resolver.on_unseen_use = partial(self._report_first_use, resolver, basic, cluster)
         basic.metrics.gauges(self.delegate.gauges)
-        # A server regularly writes the time to this file, so that its next start can tell how long it was away.
+        # A server regularly writes the time to this file, so that it can refuse to start after too long an absence.
         if (path := last_seen_file(configuration)) is not None:
             LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
 
@@ -109,10 +110,10 @@ class RequestParts:
         )
         # When no proxy uses a token any more, the cache may evict what was read with that token.
         self.proxy_tokens.on_unused = self.cache.release_token
-        # Forget a proxy's token when the proxy is deregistered. RegisteredProxies later takes over this callback, and
-        # passes its calls on.
+        # Forget a proxy's token when the proxy is deregistered. RegisteredProxies, which is built later, replaces this
+        # callback with its own, and then calls this one from there.
         basic.local.service_changed = self.proxy_tokens.service_changed
-        measure(self.cache, basic.metrics)
+        measure(self.cache, basic.metrics)  # publishes the cache's counters as metrics
         self.contact = self._watch_servers(basic, cluster)
         self.signing = SigningContext(
             basic.stores.signing,
@@ -122,28 +123,37 @@ class RequestParts:
             clock,
             lambda: _count_agents(cluster.pools.lan),
         )
-        leaves = (
+        stored_leaves = (
             StoredLeaves(basic.stored, basic.owners, basic.unconfirmed, self._stored_tokens)
             if basic.stored.is_enabled
             else None
         )
         metrics = basic.metrics if configuration.telemetry.certificate_enabled else None
         self.leaves = LeafCertificates(
-            configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget, stored=leaves, metrics=metrics
+            configuration.datacenter,
+            self.cache,
+            self.signing,
+            wait=wait,
+            budget=budget,
+            stored=stored_leaves,
+            metrics=metrics,
         )
         self.leaves.setServiceParent(basic.parent)
 
     def on_proxy_authorized(self, proxy_id: str, token: str) -> None:
         """
-        Record that a proxy uses a token, so that the agent keeps the token's permissions and what the proxy reads.
+        Record that a proxy of the service mesh uses an ACL token. The agent then keeps the token's permissions, and the
+        responses that were read with it, in its caches and in its stored data.
         """
         self.proxy_tokens.add(proxy_id, token)
         self._owners.add_token(proxy_id, token)
 
     async def on_proxy_refused(self, token: str) -> None:
         """
-        Update the stored permissions of a token, because a server has refused a proxy's query with it. Otherwise the
-        token would have its old permissions again after a restart.
+        Fetch a token's permissions again, and replace the stored ones, after a server has refused a proxy's query with
+        that token. The refusal shows that the stored permissions are out of date, and a restart would bring them back.
+
+        An agent that reads tokens from its own replicated state has stored none, and does nothing.
         """
         if isinstance(tokens := self.context.token_resolver, RemoteTokenResolver):
             await tokens.update_stored(token)
@@ -159,8 +169,9 @@ class RequestParts:
         self, resolver: RemoteTokenResolver, basic: BasicParts, cluster: ClusterParts, accessor: str
     ) -> None:
         """
-        Create the service that tells the servers which cached tokens are in use, and give it the first such token.
-        Later uses go to that service directly. Its module is imported only now, because most agents never need it.
+        Create the service that reports uses of cached ACL tokens to the servers, which record when each token was last
+        used, and give it the first such use. The resolver passes later uses to that service directly. Its module is
+        imported only now, because most agents never need it.
 
         @param accessor: the accessor ID of the token, which identifies it without revealing its secret.
         """
@@ -176,28 +187,28 @@ class RequestParts:
         Create the service that detects when the servers are back after an outage. Connect its signal to the parts that
         then act at once: cached tokens and responses are renewed, and held requests are repeated.
         """
-        # `back` is the signal. Parts report failed requests to it, and its listeners are called when the outage ends.
-        configuration, back = basic.configuration, basic.servers_back
+        # `servers_back` is the signal. Parts report failed requests to it, and it calls its listeners after the outage.
+        configuration, servers_back = basic.configuration, basic.servers_back
         # With ACLs, the primary datacenter is watched too, since tokens come from there.
         primary = configuration.primary_datacenter if configuration.acl.enabled else ""
         rng = Random(f"{basic.stores.node_id} contact")
         contact = ServerContact(
-            back, self.delegate.door, cluster.routing.router, cluster.pools, basic.clock, rng, primary
+            servers_back, self.delegate.door, cluster.routing.router, cluster.pools, basic.clock, rng, primary
         )
         contact.setServiceParent(basic.parent)
         if self._remote_tokens is not None:
-            back.listen(self._remote_tokens.expire_all)
-        self.cache.on_unavailable = back.report_failure
-        back.listen(self.cache.retry_now)
+            servers_back.listen(self._remote_tokens.expire_all)
+        self.cache.on_unavailable = servers_back.report_failure
+        servers_back.listen(self.cache.retry_now)
         # The door pauses before it retries a request. A long pause suggests an outage, and leader_changed ends it.
-        self.delegate.door.on_long_pause = back.report_failure
-        back.listen(self.delegate.door.leader_changed)
+        self.delegate.door.on_long_pause = servers_back.report_failure
+        servers_back.listen(self.delegate.door.leader_changed)
         return contact
 
     def _make_stored_responses(self, basic: BasicParts, cluster: ClusterParts) -> StoredResponses:
         """
-        Create the store for cached responses that outlast a restart, and the service that checks whether the stored
-        data belongs to this cluster.
+        Create and return the store for cached responses that outlast a restart. Also create the service that asks a
+        server whether the stored data belongs to this cluster, since data of another cluster must not be used.
         """
         datacenter, clock, router = basic.configuration.datacenter, basic.clock, cluster.routing.router
         check = ClusterCheck(
@@ -219,8 +230,8 @@ class RequestParts:
         if tokens is not None:
             # When a server refuses a token, delete the responses that were stored for it.
             tokens.on_refused.append(responses.delete_token)
-            # Stored permissions are used when no server responds. The request should not wait for the servers a second
-            # time before it gets a stored response.
+            # Stored permissions are used only after a request has waited for the servers in vain. Report that to the
+            # store, so that the request gets a stored response without waiting for the servers a second time.
             tokens.on_used = responses.on_servers_tried
         return responses
 
@@ -247,7 +258,8 @@ class RequestParts:
             )
             streams.setServiceParent(basic.parent)
             cluster.pools.listen(streams.on_event)
-            # Check the servers that the streams use, so that a stream leaves a server that has lost its leader.
+            # `leader_checks` finds out whether the servers that the streams use have a leader, so that a stream can
+            # move away from a server that has none.
             cluster.routing.leader_checks.users.append(streams)
         return ClientDelegate(
             basic.configuration,
@@ -264,8 +276,8 @@ class RequestParts:
 
     def _make_server(self, basic: BasicParts, cluster: ClusterParts) -> ServerDelegate:
         """
-        Create the delegate of a server, and the services that watch its Raft data. The imports are here so that a
-        client agent does not load a server's code.
+        Create the delegate of a server, and the services that watch its Raft data. This also sets C{self.server}. The
+        imports are here so that a client agent does not load a server's code.
         """
         from txconsul.agent.server.delegate import ServerDelegate
         from txconsul.agent.server.gauges import disk_gauges
@@ -297,17 +309,19 @@ class RequestParts:
             # The WAN gossip port also accepts RPC connections, and passes them to the code of the server port.
             cluster.single_port.server = delegate.port
         self.server = server = delegate.server
+        # The forwarder was built before Raft, from which it needs to know where to send calls for the leader.
         cluster.routing.forwarder.leader_address = lambda: server.consensus.leader_address
         # The memory limit of a server's caches grows with the number of service instances.
         basic.cache_budget.count_instances = lambda: len(server.store.tables.services.rows)
         basic.metrics.gauges(lambda: disk_gauges(server, basic.disk_usage))
         consensus, stores, warnings = server.consensus, basic.stores, basic.warnings
-        # This service warns if the server's Raft data is of a group that does not include this server.
+        # This service warns if the Raft group in the server's data does not include this server, unless it is leaving.
         OwnGroupCheck(consensus, lambda: delegate.departing.has_started, warnings, basic.clock).setServiceParent(
             delegate
         )
         if (directory := stores.data_directory) is not None:
-            # This service writes to the file raft-progress how far the server has come in the Raft log.
+            # This service writes to the file raft-progress how far the server has come in the Raft log. A later start
+            # can then detect that the Raft data was replaced with an older copy.
             recorder = ProgressRecorder(directory, consensus, stores.log, warnings, basic.clock, stores.worker)
             recorder.setServiceParent(delegate)
         return delegate
@@ -352,6 +366,9 @@ def _count_agents(lan: GossipPool) -> int:
     """
     Return the number of agents in the LAN pool, including the members that this agent knew before its restart and has
     not met again. It is 0 while the pool is not open.
+
+    The more agents there are, the longer the time over which they spread their requests for certificates after an
+    outage of the servers.
     """
     return 0 if lan.node is None else len(lan.node.members) + len(lan.missing_members())
 
