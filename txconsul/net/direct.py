@@ -300,7 +300,7 @@ class DirectNetwork:
     ) -> DirectPort:
         """
         Open a TCP port from the parsed arguments of an endpoint string. Without the argument C{interface}, it listens
-        on all addresses.
+        on all IPv4 addresses, and with C{tcp6:} also on all IPv6 addresses.
 
         @param kind: the string's prefix, C{"tcp"} or C{"tcp6"}.
         """
