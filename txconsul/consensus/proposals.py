@@ -44,9 +44,12 @@ class Proposals:
     The I{driver} carries out the Raft core's outputs, such as "store these entries", at the end of a reactor turn. That
     is called a I{drain}.
 
+    @ivar _applier: applies committed entries to the state, and reports each result to the command's waiter.
+    @ivar _measures: Raft's metrics, which include the durations of the recent syncs.
     @ivar _queued: for each queued command its encoded data, its record, and the waiter that gets its outcome.
     @ivar _bytes: the size of the data of the queued commands.
-    @ivar _syncing: how many commands were appended since the last sync ended.
+    @ivar _first_queued_at: when the oldest queued command arrived. The metrics count a batch's commit time from then.
+    @ivar _appended_since_sync: how many commands were appended since the last sync ended.
     @ivar _is_waiting: whether the next append is delayed after a sync, so that more commands can join it.
         C{_wait_alarm} is the timer that ends this wait.
     @ivar _group_size: the number of queued commands at which that wait ends early; 0 if it lasts only one poll.
@@ -64,8 +67,6 @@ class Proposals:
         """
         Start with an empty queue.
 
-        @param applier: applies committed entries to the state, and reports each result to the command's waiter.
-        @param measures: Raft's metrics, which include the durations of the recent syncs.
         @param wall: returns the time of day, encoded for the log entries.
         @param schedule_drain: asks the driver to carry out the core's outputs at the end of the turn. The driver first
             calls L{append_if_due}.
@@ -79,7 +80,7 @@ class Proposals:
         self._queued: list[tuple[bytes, object, Waiter]] = []
         self._bytes = 0
         self._first_queued_at = 0.0
-        self._syncing = 0
+        self._appended_since_sync = 0
         self._group_size = 0
         self._is_waiting = False
         self._wait_alarm = Alarm(clock, self._end_wait)
@@ -100,6 +101,7 @@ class Proposals:
         if len(self._queued) == self._group_size:  # all commands that were expected after the last sync have arrived
             self._end_wait()
         elif (is_first or self._bytes >= BATCH_BYTES) and self._is_due():
+            # Other commands need not schedule anything: they are appended together with the first.
             self._schedule_drain()
 
     def records(self) -> list[object]:
@@ -113,7 +115,7 @@ class Proposals:
         After a sync of several commands, it waits up to L{GROUP_SECONDS} for their clients to write again. Otherwise,
         queued commands wait only for one more poll of the sockets.
         """
-        synced, self._syncing = self._syncing, 0
+        synced, self._appended_since_sync = self._appended_since_sync, 0
         queued, syncs = len(self._queued), self._measures.syncs
         # syncs[-1][1] is the duration of the last sync. After a very quick one, waiting costs more than it saves.
         if synced >= GROUP_MIN and queued < GROUP_MAX and syncs and syncs[-1][1] > _CHEAP_SYNC_SECONDS:
@@ -122,7 +124,7 @@ class Proposals:
             self._wait_alarm.start(GROUP_SECONDS)
         elif queued:
             self._is_waiting, self._group_size = True, 0
-            self._wait_alarm.start(0)
+            self._wait_alarm.start(0)  # no delay: the wait lasts only for one more poll of the sockets
 
     def _end_wait(self) -> None:
         """Stop waiting for more commands, and schedule the append of the queued ones."""
@@ -153,8 +155,8 @@ class Proposals:
 
     def append(self) -> None:
         """
-        Pass all queued commands to the Raft core, or fail them if it refuses. The caller must then have the driver
-        carry out the core's outputs.
+        Pass all queued commands to the Raft core, or fail them if it refuses. The applier takes over their waiters, and
+        reports the results after the commit. The caller must then have the driver carry out the core's outputs.
         """
         if not self._queued:
             return
@@ -165,7 +167,7 @@ class Proposals:
             self.refuse(partial(type(error), *error.args))  # each waiter gets its own copy of the error
             return
         self._queued, self._bytes = [], 0
-        self._syncing += len(commands)
+        self._appended_since_sync += len(commands)
         self._measures.record_dispatch(first_index, len(commands), self._first_queued_at)
         self._applier.add_proposals(first_index, EntryType.COMMAND, commands, records, waiters)
 

@@ -75,16 +75,20 @@ class RaftRunner(ConsensusStatus):
     @ivar is_leader: whether this server acts as the leader: it is elected, and has met no obstacle.
     @ivar has_bootstrapped: whether this server has created its Raft group since it started.
     @ivar obstacle: a text that describes the obstacle; empty if there is none.
-    @ivar _driver: None until the stored state is loaded and the core exists.
+    @ivar snapshot_job: records whether taking snapshots succeeds, for the server's list of background jobs.
+    @ivar _driver: None until the stored state is loaded. The core, and the parts that use it, are created with it.
+    @ivar _snapshots: saves the state machine as a snapshot, and loads it from one.
     @ivar _applier: applies committed entries to the state machine, and reports the results to their proposers. Its
         method C{give_up(index, error)} fails the proposals after an index.
     @ivar _proposals: the commands that wait to be appended to the log.
     @ivar _durability: writes entries, term and vote to the disk, and holds back the messages that depend on them.
     @ivar _reads: the reads that wait until the leadership is confirmed, or until an index is applied.
-    @ivar _backlog: on a follower, tracks for how long committed entries have waited to be applied.
+    @ivar _backlog: on a follower, tracks for how long committed entries have waited to be applied, which shows how old
+        the server's state is. Its C{commits} are the commit indexes that are not applied yet.
     @ivar _transfer: hands the leadership to another server.
     @ivar _snapshot_transfer: sends and receives snapshots.
     @ivar _observers: the parts of the server that are notified of changes, such as a new leader.
+    @ivar _reported_leader: the ID and the address of the leader that was last reported to the observers.
     @ivar _measures: Raft's metrics.
     @ivar _caught_up: whether the commit index has reached the leader's at least once since the start.
     @ivar _starting: the Deferred that L{start} has returned.
@@ -122,8 +126,8 @@ class RaftRunner(ConsensusStatus):
         @param policy: says when to take snapshots.
         @param slices: splits long work, by default into slices of 10 ms.
         @param metrics: where to register the metrics.
-        @param releases: returns the txconsul releases of the servers, by id; None if all run this one.
-        @param vote_worker: writes term and vote; None to do it in the reactor's thread.
+        @param releases: returns each server's txconsul release, by server ID; None if all servers run this release.
+        @param vote_worker: the thread that writes term and vote to C{stable_store}; None for the reactor's thread.
         """
         self.id = id
         self.is_leader = False
@@ -173,16 +177,16 @@ class RaftRunner(ConsensusStatus):
 
     def start(self, bootstrap: Configuration | None = None, recovery: Recovery | None = None) -> Deferred[None]:
         """
-        Read the stored state, load the newest snapshot, and join the group. Later entries of the log are applied as
-        soon as they are known to be committed.
+        Read the stored state, load the newest snapshot, and join the Raft group. The log's entries after the snapshot
+        are applied as soon as they are known to be committed.
 
         @param bootstrap: the configuration with which a server without stored state creates the group. Without it, such
             a server waits to be added to a group. All servers that bootstrap a group must use the same configuration.
             Ignored if there is stored state.
         @param recovery: set if an operator replaces the list of servers, to recover from a lost quorum. Everything in
             the log then counts as committed.
-        @return: a Deferred firing when the server takes part. It fails with L{Corrupt} (the message contains the file
-            name) or L{DiskFull}.
+        @return: a Deferred firing when the server handles Raft messages. It fails with L{Corrupt} (the message contains
+            the file name) or L{DiskFull}.
         """
 
         async def work() -> None:
@@ -202,7 +206,7 @@ class RaftRunner(ConsensusStatus):
                     self._failure.raiseException()
                 raise
 
-        self.has_bootstrapped = bootstrap is not None and not self._log_store.last
+        self.has_bootstrapped = bootstrap is not None and not self._log_store.last  # last is 0 for an empty log
         self._starting = Deferred.fromCoroutine(work())
         return self._starting
 
@@ -219,7 +223,7 @@ class RaftRunner(ConsensusStatus):
 
     def _start(self, stored: Stored) -> None:
         """Create the Raft core from the stored state, and the driver that passes each type of output to its handler."""
-        if self._stopped:
+        if self._stopped:  # Raft was stopped while the stored state was being loaded
             return
         # The metadata of the newest snapshot: its index and term, and the list of servers at that index.
         meta = stored.meta
@@ -248,7 +252,7 @@ class RaftRunner(ConsensusStatus):
             timed=self._measures.record_sync,
             failed=self._fail,
         )
-        self._snapshot_transfer = traffic = SnapshotTransfer(
+        self._snapshot_transfer = snapshot_transfer = SnapshotTransfer(
             core,
             snapshots=self._snapshots,
             job=self.snapshot_job,
@@ -287,11 +291,11 @@ class RaftRunner(ConsensusStatus):
                 raft.DiskStalled: self._on_disk_stalled,
                 raft.ReadsBlocked: self._on_reads_blocked,
                 raft.SnapshotContradicted: self._on_contradiction,
-                raft.SendSnapshot: traffic.send,
-                raft.ReceiveSnapshot: traffic.expect,
+                raft.SendSnapshot: snapshot_transfer.send,
+                raft.ReceiveSnapshot: snapshot_transfer.expect,
             },
             self._on_drained,  # called after each drain
-            lambda failure: self._fail("driving the Raft core", failure),
+            lambda failure: self._fail("driving the Raft core", failure),  # called if the core or a handler raises
             self._proposals.append_if_due,  # called before each drain
         )
         self._driver.drain()
@@ -301,14 +305,14 @@ class RaftRunner(ConsensusStatus):
         Stop Raft on this server. Waiting proposals and reads fail with L{LeadershipLost}. The stores stay open; their
         owner closes them.
 
-        @return: a Deferred firing when nothing is running any more.
+        @return: a Deferred that has fired already, since all parts stop at once.
         """
         self._halt()
         return succeed(None)
 
     def _halt(self) -> None:
         """
-        Stop all parts, and fail the waiting proposals and reads. If this server was the leader, tell the observers.
+        Stop all parts, and fail the waiting proposals and reads. If this server was the leader, notify the observers.
         """
         if self._stopped:
             return
@@ -333,7 +337,7 @@ class RaftRunner(ConsensusStatus):
 
     def _fail(self, doing: str, failure: Failure) -> None:
         """
-        Log a fatal error, stop Raft for good, and tell the observers. Further results could be wrong.
+        Log a fatal error, stop Raft for good, and notify the observers. If Raft went on, its results could be wrong.
 
         @param doing: the activity that has failed, for the log message.
         """
@@ -363,16 +367,16 @@ class RaftRunner(ConsensusStatus):
         core, now = self.core, self._seconds()
         try:
             core.receive(message, sender, now)
-        except DiskFailed:  # the core may have handled a part of the message
+        except DiskFailed:  # fatal, since the core may have handled only a part of the message
             self._fail("reading the log", Failure())
             return
         self._driver.schedule_drain()
         if type(message) is raft.AppendEntries and sender == core.leader and message.term == core.term:
             self._backlog.note_append(message, self._applier.applied, now)
             if self._durability.held_since is not None and self._caught_up:
-                # Term and vote are being written to disk. All outputs of the core wait for that, even LeaderChanged.
-                # Report the leader now, so that a stalled disk does not keep this server from forwarding requests.
-                # Forwarding is safe without that write.
+                # held_since is set while term and vote are being written to disk. All outputs of the core wait for that
+                # write, even LeaderChanged. Report the leader to the observers now, so that a stalled disk does not
+                # keep this server from forwarding requests to it. Forwarding is safe without that write.
                 self._on_leader_changed(raft.LeaderChanged(sender, core.leader_address))
 
     def receive_snapshot(self, sender: str, message: raft.InstallSnapshot) -> ISnapshotReceiver:
@@ -386,8 +390,9 @@ class RaftRunner(ConsensusStatus):
             return DiscardedSnapshot()
         self.receive(sender, message)
         # If the core wants the snapshot, it has queued the output ReceiveSnapshot, whose handler creates the receiver.
-        # The caller needs that receiver now, so drain at once. offer() names the snapshot that is arriving during this
-        # drain. If the output is delayed beyond it, the bytes are discarded, and the handler refuses the snapshot.
+        # The caller needs that receiver now, so drain at once. But the output may have to wait until a new term is on
+        # the disk, and the snapshot's bytes are discarded meanwhile. So the handler accepts only the snapshot that is
+        # on offer, and offer(None) withdraws this one after the drain.
         self._snapshot_transfer.offer(message)
         self._driver.drain()
         self._snapshot_transfer.offer(None)
@@ -395,13 +400,16 @@ class RaftRunner(ConsensusStatus):
 
     def note_refused(self, sender: str, address: str) -> None:
         """
-        Record who has sent a request that the transport refused as coming from another cluster, and when. The property
-        L{refused_leader} reports that server.
+        Record that a request of the server C{sender} was refused just now, because that server belongs to another
+        cluster. For a while, the property L{refused_leader} then names that server, for a warning to the operator.
         """
         self.core.refused_leader, self.core.refused_at = (sender, address), self._seconds()
 
     def unreachable(self, server: str) -> None:
-        """Tell the core that the transport has lost its connection to a server, or could not connect."""
+        """
+        Report to the core that the transport has lost its connection to a server, or could not connect. A leader then
+        sends the unconfirmed entries to that server again after a pause.
+        """
         if self._driver is not None and not self._stopped:
             self.core.unreachable(server, self._seconds())
             self._driver.schedule_drain()
@@ -451,7 +459,8 @@ class RaftRunner(ConsensusStatus):
         self._reads.applied()
 
     def _on_state_replaced(self) -> None:
-        """Update the backlog and tell the observers, after a snapshot has replaced the whole state."""
+        """Update the backlog and notify the observers, after a snapshot has replaced the whole state."""
+        # 0 stands for the term of the last applied entry. With it, the backlog compares only the indexes.
         self._backlog.note_applied(self._applier.applied, 0, self._seconds())
         self._observers.notify(lambda observer: observer.state_replaced())
 
@@ -459,7 +468,12 @@ class RaftRunner(ConsensusStatus):
         self._observers.notify(lambda observer: observer.caught_up())
 
     def _on_persist_state(self, output: raft.PersistState) -> object:
-        """Store the term and the vote. Return C{HOLD} if the core's later outputs must wait for the disk."""
+        """
+        Store the term and the vote.
+
+        @return: None once they are on the disk. Before that C{HOLD}, which makes the driver hold back all later
+            outputs, and call this handler again when it is resumed.
+        """
         outcome = self._durability.persist_state(output)
         if outcome is HOLD and self.is_leader:
             # A leader stores a term only when it has seen a newer one, and so is deposed. The core's RoleChanged waits
@@ -480,9 +494,9 @@ class RaftRunner(ConsensusStatus):
 
     def _on_role_changed(self, output: raft.RoleChanged) -> None:
         """
-        Update C{is_leader} after the core has changed its role, and tell the observers if leadership was won or lost.
+        Update C{is_leader} after the core has changed its role, and notify observers if leadership was won or lost.
 
-        A server that cannot apply the log does not count as the leader even if it is elected, and transfers the
+        A server that has met an obstacle does not count as the leader even if it is elected, and transfers the
         leadership. A server that loses its leadership fails its uncommitted proposals.
         """
         was_leader, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applier.obstacle
@@ -494,6 +508,7 @@ class RaftRunner(ConsensusStatus):
         if was_leader:
             self.log.info("lost leadership in term {term}", term=output.term)
             self._applier.give_up(self._applier.committed, self._leadership_lost_error)
+            # Unlike those proposals, the queued ones are in no log. NoLeader lets their callers try the next leader.
             self._proposals.refuse(NoLeader)
             # If a leadership transfer was running, this is its success.
             self._transfer.succeeded()
@@ -524,13 +539,16 @@ class RaftRunner(ConsensusStatus):
             self._on_role_changed(raft.RoleChanged(Role.LEADER, self.core.term))
 
     def _on_leader_changed(self, output: raft.LeaderChanged) -> None:
-        """Notify the observers of the leader, unless they already know this leader and address."""
+        """
+        Notify the observers of a new leader, unless they know it already. They may, since L{receive} reports a leader
+        early while the core's outputs wait for the disk.
+        """
         if (output.leader, output.address) != self._reported_leader:
             self._reported_leader = output.leader, output.address
             self._observers.notify(lambda observer: observer.leader_changed(output.leader, output.address))
 
     def _on_configuration(self, output: raft.ConfigurationChanged) -> None:
-        """Log the new list of Raft servers and tell the observers, once the change is committed."""
+        """Log the new list of Raft servers and notify the observers, once the change is committed."""
         if output.committed:
             servers = ", ".join(
                 f"{server.id} at {server.address}" + (" (non-voter)" if server.suffrage != Suffrage.VOTER else "")

@@ -84,12 +84,13 @@ class GossipProtocol(DatagramProtocol):
     Sends and receives the gossip of one pool. It handles packets itself, and each stream with a L{GossipStream}.
 
     @ivar wrapping: adds and removes the encryption, and the label that marks the messages of this pool.
-    @ivar log: for lines that other hosts cause. It limits their number.
+    @ivar log: for lines that other hosts cause. It limits their number by host, the first argument of C{warn}.
     @ivar streams: the open streams, as an ordered set.
-    @ivar turns: delays this node's further joins while the response to one is being read.
+    @ivar turns: makes this node's joins take turns: further joins wait while the response to one is being read.
     @ivar counts: counters of bytes and connections, for the metrics.
     @ivar state_bytes: the size of the last push/pull that was sent (C{local}) and received (C{remote}).
     @ivar refused_by: the most recent addresses at which this node's streams have failed because of a gossip key or TLS.
+        The command C{doctor} pings them to find out why this agent has no server.
     @ivar queues: the transport of packets if they travel over connections, where they may wait in queues; None for UDP.
     @ivar by_name: the transport of packets and streams if it finds members by their names; otherwise None.
     @ivar _pool: owns the node. C{_pool.do(f)} calls C{f(node, now)}, and sends what the node then wants to send.
@@ -115,7 +116,9 @@ class GossipProtocol(DatagramProtocol):
         """
         Create the protocol of a pool. It opens no port until L{listen} is called.
 
+        @param network: opens the ports and connections, and provides the clock.
         @param stream_timeout: seconds that an incoming stream may take.
+        @param compress: whether to compress the packets and streams that this node sends.
         @param allowed: networks, C{HOST/BITS}, in which members must be; empty for all.
         """
         self.stream_timeout = stream_timeout
@@ -138,7 +141,6 @@ class GossipProtocol(DatagramProtocol):
         self._push_pulls: dict[int, float] = {}
         self._sending_since: float | None = None
         self.refused_by: dict[Address, None] = {}
-
         self._pings: dict[int, Deferred[tuple[str, StreamMessage | None]]] = {}
         self._ping_number = 0
 
@@ -234,13 +236,13 @@ class GossipProtocol(DatagramProtocol):
 
     def send(self, packet: swim.SendPacket) -> None:
         """
-        Compress and encrypt one of the node's packets as the pool demands, and send it. An error counts as packet loss.
+        Send one of the node's packets, compressed and encrypted if that is configured. An error counts as packet loss.
         """
         addr, port = packet.to
         if self._sending_since is None:
             self._sending_since = self.clock.seconds()
         data = self.wrapping.seal(packet.data, compress=self._compress, checksum=packet.checksum)
-        if self.transport is None:
+        if self.transport is None:  # the port is not open
             return
         self.counts["udp.sent"] += len(data)
         try:
@@ -253,7 +255,7 @@ class GossipProtocol(DatagramProtocol):
             _log.debug("gossip cannot send to {host}:{port}: {error}", host=host_of(addr), port=port, error=error)
 
     def record_send_time(self) -> None:
-        """Record how long it took to send the packets of this turn."""
+        """Report to the metrics how many milliseconds this turn's packets took to send. Called after the last one."""
         if self._sending_since is not None:
             self._pool.on_measured("memberlist.gossip", (self.clock.seconds() - self._sending_since) * 1000)
             self._sending_since = None
@@ -309,24 +311,24 @@ class GossipProtocol(DatagramProtocol):
 
     def ping(self, address: Address, name: str, seconds: float) -> Deferred[str]:
         """
-        Ping an address over a stream. That changes no member's state.
+        Ping an address over a stream, for diagnosis. Unlike a probe of SWIM, this never marks a member as suspect.
 
-        @param name: the name of the member at that address; empty if it is not known.
+        @param name: the member at that address, for a transport that finds members by name; empty if it is not known.
         @return: a Deferred of the error's text, which is empty if the member has responded within C{seconds}.
         """
-        return self._send_ping(Ping(), address, name, seconds).addCallback(lambda result: result[0])
+        return self._send_ping(Ping(), address, name, seconds).addCallback(lambda result: result[0])  # the error text
 
     def locate(self, address: Address, name: str, seconds: float) -> Deferred[Address | None]:
         """
-        Ask over a stream whether the member C{name} runs at an address. One agent may be reachable at several
-        addresses.
+        Ask over a stream whether the member C{name} runs at an address; any other member ignores this ping. The address
+        that the member advertises may be another one, since an agent can be reachable at several.
 
         @return: a Deferred of the address that the member advertises, or of the given address if the response names
             none. It fires with None if the member does not respond.
         """
 
         def read(result: tuple[str, StreamMessage | None]) -> Address | None:
-            """Return the address in the ping's acknowledgement, or else the pinged one; None without a reply."""
+            """Return the advertised address from C{(error text, response)}, or else the pinged one; None if no ack."""
             return (unpack_address(ack.payload) or address) if isinstance(ack := result[1], Ack) else None
 
         return self._send_ping(Ping(node=name), address, name, seconds).addCallback(read)
@@ -350,13 +352,13 @@ class GossipProtocol(DatagramProtocol):
         Finish a request that has got its response, and pass the response to the node if the request was the node's.
         """
         self._end_request(request, response.error if isinstance(response, ErrorMessage) else "", response)
-        if request.number >= 0:
+        if request.number >= 0:  # a negative number belongs to a ping that this protocol has sent itself
             self._pool.do(lambda node, now: node.answered(request.number, response, now))
 
     def failed(self, request: swim.StreamRequest, reason: str) -> None:
-        """Finish a stream request that has failed, and tell the node if the request was the node's."""
+        """Finish a stream request that has failed, and report that to the node if the request was the node's."""
         self._end_request(request, reason)
-        if request.number >= 0:
+        if request.number >= 0:  # a negative number belongs to a ping that this protocol has sent itself
             self._pool.do(lambda node, now: node.failed(request.number, reason, now))
 
     def _end_request(self, request: swim.StreamRequest, error: str, response: StreamMessage | None = None) -> None:
@@ -381,6 +383,8 @@ class GossipStream(TimeoutMixin, Protocol):
     """
     One connection that carries one request, and at most one response.
 
+    @ivar _owner: the pool's protocol, which all its streams share. It has the encryption, the clock and the metrics.
+    @ivar _reader: collects the received bytes, and decodes them into one message.
     @ivar _received: the bytes received so far. C{_bytes} counts both the received and the sent ones.
     @ivar _deadline: when the stream times out, not counting the extra time for long messages.
     """
@@ -389,7 +393,7 @@ class GossipStream(TimeoutMixin, Protocol):
 
     def __init__(self, owner: GossipProtocol, seconds: float) -> None:
         """
-        Start the stream's timeout.
+        Create a stream, and start its timeout at once, so that it also covers the time for connecting.
 
         @param seconds: the time limit, which L{_allow_time_for} extends for long messages.
         """
@@ -423,7 +427,7 @@ class GossipStream(TimeoutMixin, Protocol):
             message = yield from self._reader.feed(data)
         finally:
             self._is_reading = False
-        if type(message) is PushPull:
+        if type(message) is PushPull:  # the size of the other member's state is a metric
             self._owner.state_bytes["remote"] = self._received
         return message
 
@@ -475,12 +479,12 @@ class IncomingStream(GossipStream):
         sender = self.transport.getPeer()
         try:
             request = yield from self.read(data)
-            if request is None:
+            if request is None:  # more bytes must arrive
                 return
             response = self._owner.serve(request)
         except BadGossip as error:
             self._owner.log.warn(
-                getattr(sender, "host", ""),
+                getattr(sender, "host", ""),  # the log limits its lines by host
                 "gossip stream from {peer} is refused: {error}",
                 peer=format_address(sender),
                 error=printable(error),
@@ -503,9 +507,8 @@ class StreamFactory(Factory):
     def buildProtocol(self, addr: object) -> Protocol | None:
         """Return the protocol for a new stream, or None to refuse it if L{STREAMS_MAX} streams are open."""
         if len(self._owner.streams) >= STREAMS_MAX:
-            self._owner.log.warn(
-                getattr(addr, "host", ""), "too many gossip streams: one from {peer} is refused", peer=addr
-            )
+            host = getattr(addr, "host", "")  # the log limits its lines by host
+            self._owner.log.warn(host, "too many gossip streams: one from {peer} is refused", peer=addr)
             return None
         self._owner.counts["tcp.accept"] += 1
         return IncomingStream(self._owner, self._owner.stream_timeout)
@@ -539,8 +542,8 @@ class OutgoingStream(GossipStream):
 
     def _read_response(self, data: bytes) -> Steps[None]:
         """Decode received bytes. When the response is complete, report it and close the connection."""
-        # Report the start and the end of the decoding to turns. While the response to a join is being read, it delays
-        # this node's other joins, which would only fetch the same state again.
+        # While the response to a join is being read, this node's other joins wait, since they would only fetch the same
+        # state again. _owner.turns makes them wait, and so must know when the decoding starts and ends.
         self._owner.turns.reading(self._request)
         try:
             response = yield from self.read(data)
@@ -557,6 +560,7 @@ class OutgoingStream(GossipStream):
         """Fail the request if it has no outcome yet, unless a complete response is still being decoded."""
         super().connectionLost(reason)
         if not self._is_reading:
+            # "EOF" is Go's error text for a connection that the other side has closed cleanly.
             self._fail("EOF" if reason.check(ConnectionDone) else reason.getErrorMessage())
 
     def connection_failed(self, failure: Failure) -> None:

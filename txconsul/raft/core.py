@@ -57,7 +57,19 @@ class RaftCore(Elections, Follower):
     C{now} of each method is the time in seconds of one monotonic clock.
 
     A I{configuration} is the list of the group's servers. A I{user's snapshot} is a backup that an operator restores,
-    unlike the snapshots by which servers shorten their logs.
+    unlike the snapshots by which servers shorten their logs. A I{proposal} is a request to append an entry. A leader
+    accepts none while it transfers its leadership or restores a user's snapshot.
+
+    A I{membership change} appends a new configuration, which takes effect at once and is permanent when committed. The
+    methods that make one raise:
+
+    - L{NoLeader} if this server is not the leader, or accepts no proposals now;
+    - L{Unavailable} if another change, or the first entry of this term, is not committed yet;
+    - L{RequestRefused} if the configuration would be invalid;
+    - L{DiskFull} if this server, or too many of the voters, have a full disk.
+
+    C{_append_own(type, data, appended_at)} appends an entry of the current term, and returns its index. C{NO_TIME} is
+    the C{appended_at} of an entry without a time of day.
 
     Only a leader has C{_leadership}; on other servers it is None. These are its main attributes:
 
@@ -92,6 +104,7 @@ class RaftCore(Elections, Follower):
         self._now = now
         if self.role is Role.STOPPED or sender == self.id:
             return
+        # Ignore a term that only a broken peer would send. A message without a term passes.
         if not 0 <= getattr(message, "term", 0) <= TERM_MAX:
             return
         match message:
@@ -153,13 +166,16 @@ class RaftCore(Elections, Follower):
 
     def _check_own_disk(self, leadership: Leadership, now: float) -> None:
         """
-        React to a leader's disk that seems stalled or full: append an entry that tests the disk, or transfer the
-        leadership to another server. L{txconsul.raft.slow_disk} decides which, if either.
+        Transfer the leadership if this leader's disk is stalled or full, and the other servers could commit without it.
+
+        One slow sync proves nothing, since the other disks may be as slow. So the leader first appends I{probes}:
+        entries without a command, which show whether the followers still store entries while its own disk does not.
         """
         action = leadership.check_disk(now)
         if action is DiskAction.APPEND_PROBE:
             self._append_own(EntryType.BARRIER, PROBE, NO_TIME)
         elif action is DiskAction.HAND_OVER:
+            # None lets transfer_leadership choose the successor, whose ID it returns.
             self._emit(DiskStalled(self.transfer_leadership(None, now)))
 
     def next_deadline(self) -> float | None:
@@ -203,7 +219,8 @@ class RaftCore(Elections, Follower):
         """
         Append one or more commands to the leader's log.
 
-        @param extensions: stored unchanged in the field C{extensions} of each entry.
+        @param extensions: stored unchanged in the field C{extensions} of each entry. It marks an entry as one piece of
+            a large command.
         @param appended_at: the encoded time of day, stored in each entry.
         @return: the index of the first entry. The output L{Commit} reports when entries are committed.
         @raise NoLeader: this server is not the leader, or accepts no proposals now. Nothing was appended.
@@ -268,8 +285,9 @@ class RaftCore(Elections, Follower):
         """
         Return whether this server leads, knows what is committed, and has recently heard from a majority.
 
-        Unlike L{lease_valid}, this is also true after a failed leadership transfer. The chosen successor may then still
-        be elected at any time, so each read must wait until a majority has replied to new heartbeats.
+        The recent contact shows in C{lease_until}, which a majority's replies extend. Yet the lease may not hold: after
+        a failed leadership transfer, the chosen successor can still be elected before that time. Each read must then
+        wait until a majority has replied to new heartbeats.
         """
         leadership = self._leadership
         return leadership is not None and self.log.commit >= leadership.reads_from and now < leadership.lease_until
@@ -314,6 +332,7 @@ class RaftCore(Elections, Follower):
         @raise RequestRefused: this server already has a log, a vote or a later term than the first, or the
             configuration is invalid.
         """
+        # Term 1 is allowed: an earlier attempt has entered it if a full disk then refused the first entry.
         if self.log.last or self.term > 1 or self.vote or not self.members.is_empty():
             raise RequestRefused("bootstrap only works on new clusters")
         data = gomsgpack.encode(changes.check(configuration))
@@ -330,11 +349,7 @@ class RaftCore(Elections, Follower):
         """
         Add a voter, promote a non-voter, or change a server's address.
 
-        @return: the index of the configuration entry. It takes effect at once, and is permanent when committed.
-        @raise NoLeader: this server is not the leader, or is transferring its leadership.
-        @raise Unavailable: another change, or the first entry of this term, is not committed yet.
-        @raise RequestRefused: the configuration would be invalid.
-        @raise DiskFull: too many of the voters would have a full disk.
+        @return: the index of the entry with this membership change.
         """
         return self._reconfigure(lambda latest: changes.with_voter(latest, id, address), now)
 
@@ -342,7 +357,7 @@ class RaftCore(Elections, Follower):
         """
         Add a server that receives the log but does not vote. If the server is a voter already, it remains one.
 
-        @return: the index of the configuration entry. The errors are those of L{add_voter}.
+        @return: the index of the entry with this membership change.
         """
         return self._reconfigure(lambda latest: changes.with_nonvoter(latest, id, address), now)
 
@@ -350,7 +365,7 @@ class RaftCore(Elections, Follower):
         """
         Make a voter a non-voter, which receives the log but does not vote.
 
-        @return: the index of the configuration entry. The errors are those of L{add_voter}.
+        @return: the index of the entry with this membership change.
         """
         return self._reconfigure(lambda latest: changes.with_demotion(latest, id), now)
 
@@ -358,13 +373,13 @@ class RaftCore(Elections, Follower):
         """
         Remove a server from the group. A leader that removes itself steps down when the change is committed.
 
-        @return: the index of the configuration entry. The errors are those of L{add_voter}.
+        @return: the index of the entry with this membership change.
         """
         return self._reconfigure(lambda latest: changes.without(latest, id), now)
 
     def _reconfigure(self, change: Callable[[Configuration], Configuration], now: float) -> int:
         """
-        Append a membership change to the log, and return its index. The errors are those of L{add_voter}.
+        Append a membership change to the log, and return its index.
 
         @param change: gets the latest configuration (the list of servers), and returns the new one.
         """
@@ -405,7 +420,7 @@ class RaftCore(Elections, Follower):
         Prepare to replace the state with a user's snapshot. Proposals are refused until L{restored} or
         L{restore_failed}.
 
-        @param index: the index in the user's snapshot.
+        @param index: the index of the last entry that the user's snapshot includes, in the log from which it was taken.
         @return: index and term under which to store it as this server's newest snapshot. The index is higher than all
             in the log, so every follower receives it as a snapshot.
         @raise NoLeader: this server is not the leader, or accepts no proposals now.
@@ -423,14 +438,14 @@ class RaftCore(Elections, Follower):
     def restored(self, now: float) -> None:
         """
         Finish the restore that L{start_restore} has begun. The driver calls this when it has stored the user's
-        snapshot, and has replaced the state with it.
+        snapshot, and is ready to replace the state with it.
 
         The log is emptied, and its next entry follows the snapshot's index. Uncommitted entries are dropped, which the
         output L{Dropped} reports. The group keeps its current servers.
 
         The restore is permanent only when the group has committed an entry after the snapshot, so a leader appends an
-        empty one. If it loses its leadership before that commit, the next leader may still have the old state. That
-        leader then sends its own snapshot to this server, which undoes the restore.
+        empty one. The driver replaces the state at that commit. If this server loses its leadership earlier, the next
+        leader may still have the old state. That leader then sends its own snapshot here, which undoes the restore.
         """
         if self._restoring is None or self.role is Role.STOPPED:
             return
@@ -440,6 +455,7 @@ class RaftCore(Elections, Follower):
         if self.log.commit < self.log.last:
             self._emit(Dropped(self.log.commit))
         self._reset_log(index, term)
+        # Keep only the latest configuration, and count it as committed at the snapshot's index.
         self.members.reset(self.members.latest_index, self.members.latest, index)
         self._commit_to(index, now)
         if self._leadership is not None:
@@ -459,9 +475,11 @@ class RaftCore(Elections, Follower):
 
     def transfer_leadership(self, to: str | None, now: float) -> str:
         """
-        Transfer leadership to another voter. It receives all entries, then a request to start an election. Until then,
-        for at most C{Timing.election}, proposals are refused. L{RoleChanged} reports success, L{TransferFailed}
-        failure.
+        Start to transfer the leadership to another voter. Later outputs send it the entries that it lacks, and then a
+        request to start an election.
+
+        Proposals are refused until the transfer ends. The output L{RoleChanged} reports its success, and
+        L{TransferFailed} that it has not succeeded within the timeout C{Timing.election}.
 
         @param to: the ID of the new leader, or None for the voter whose log is closest to this server's.
         @return: the ID of the chosen voter.
@@ -480,7 +498,7 @@ class RaftCore(Elections, Follower):
         return to
 
     def stop(self, now: float) -> None:
-        """Stop this server for good."""
+        """Stop this server for good. Its waiting reads fail, and it clears the leader's ID and address."""
         self._now = now
         self._end_role(Role.STOPPED)
         self._set_leader("", "")
@@ -493,7 +511,8 @@ class RaftCore(Elections, Follower):
         if self._leadership is None:
             return NoLeader()
         reason = "restore" if self._leadership.restoring else "leadership transfer"
-        return NoLeader(f"{NoLeader.text}: {reason} in progress")  # other agents repeat a call after this text
+        # Keep NoLeader's usual text in front. By that text, other agents recognize that they may retry the call.
+        return NoLeader(f"{NoLeader.text}: {reason} in progress")
 
     def _require_leadership(self) -> Leadership:
         """
@@ -557,17 +576,18 @@ class RaftCore(Elections, Follower):
         """
         self._now = now
         index = max(index, self.log.durable)
-        if index >= self.log.last:
+        if index >= self.log.last:  # no entry was lost
             return
         leadership = self._leadership
         if leadership is None:
             self._truncate(index)
         elif leadership.progress or self._change_under_way(leadership):
             self.log.keep_refused(index)
-            # Schedule the retry. is_election says that the term's first entry was refused. That entry may use the log's
-            # reserve of disk space, so its first retry comes at once.
+            # Schedule the retry. is_election says that the term's first entry was refused. The log store keeps a
+            # reserve of disk space for that entry, so its first retry comes at once.
             leadership.space.refused(now, is_election=index < leadership.term_start)
         else:
+            # Nothing is left to retry, and a count above 0 would refuse all further proposals.
             leadership.space.refusals = 0
             self._truncate(index)
             self._emit(Dropped(index))
@@ -639,10 +659,11 @@ class RaftCore(Elections, Follower):
         elif message.term == self.term and (message.success or message.no_retry_backoff):
             # The round is the number of the request, by which the leader knows when it was sent.
             leadership.note_contact(progress, message.round, now)
+            # Raise the follower's match or, after a rejection, go back to an earlier entry.
             leadership.answered(progress, message, now)
             self._advance_commit(now)
         elif message.term == self.term:
-            leadership.declined(progress, message, now)
+            leadership.declined(progress, message, now)  # sends the entries again after a pause
 
     def _on_snapshot_reply(self, message: InstallSnapshotReply, sender: str, now: float) -> None:
         """
@@ -659,7 +680,8 @@ class RaftCore(Elections, Follower):
             leadership.snapshot_installed(progress, message.last_log_index)
             self._advance_commit(now)
         elif message.term == self.term:
-            # Note the refusal, if the follower still waits for a snapshot. The next attempt then uses a snapshot that
-            # includes an entry of this term, since a follower whose own snapshot contradicts this log accepts no other.
+            # The follower may have refused because its own snapshot contradicts this log. It then accepts only a
+            # snapshot with an entry of this term, so this flag makes the next attempt use such a snapshot. The mode is
+            # SNAPSHOT while the leader waits for the follower to install one; a later refusal does not count.
             progress.has_refused_snapshot = progress.mode is Mode.SNAPSHOT
             self.snapshot_failed(sender, now)

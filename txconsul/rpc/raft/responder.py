@@ -68,7 +68,10 @@ class RaftResponder(TimeoutMixin, Protocol):
     The I{consensus module} is the object that runs Raft in this server. The protocol is registered as the producer of
     its own transport, so Twisted calls L{pauseProducing} when the other side does not read its responses.
 
-    @ivar _raft: the Raft transport, which all Raft connections of this server share.
+    @ivar _raft: the Raft transport, which all Raft connections of this server share. It routes each reply of the
+        consensus module to the connection of its request.
+    @ivar _host: the other side's IP address. The memory for incomplete requests, and the number of warnings in the log,
+        are limited for each host.
     @ivar _requests: the parser. Its C{held} is the size of an incomplete request, and its C{snapshot_left} the number
         of bytes of a snapshot that are still to come.
     @ivar _slots: a slot for each response that is not sent yet, in the order of the requests.
@@ -85,6 +88,7 @@ class RaftResponder(TimeoutMixin, Protocol):
     transport: IStreamTransport
 
     def __init__(self, raft: RaftTransport) -> None:
+        """Create the protocol for one connection that the server's Raft transport C{raft} has accepted."""
         self._raft = raft
         self._requests = Requests()
         self._slots: deque[ResponseSlot] = deque()
@@ -102,9 +106,10 @@ class RaftResponder(TimeoutMixin, Protocol):
     # ---- the connection ----
 
     def connectionMade(self) -> None:
+        """Register the connection with the Raft transport, which aborts it at shutdown, and set up flow control."""
         self._host = host_of(self.transport.getPeer())
         self._raft.responders.add(self)
-        # Reading is paused while the other side does not read its responses.
+        # True registers a push producer: Twisted pauses it while the other side does not read its responses.
         self.transport.registerProducer(self, True)
 
     def dataReceived(self, data: bytes) -> None:
@@ -122,13 +127,13 @@ class RaftResponder(TimeoutMixin, Protocol):
                     self._on_request(event)
                 if self._broken:
                     return
-            self._limit_incomplete()
+            self._limit_incomplete_request()
         except BadRaft as error:
             self._abort_with_error(str(error))
             return
         self._update_reading()
 
-    def _limit_incomplete(self) -> None:
+    def _limit_incomplete_request(self) -> None:
         """
         Charge the buffered bytes of an incomplete request to the memory limit that all Raft connections share, or
         release the bytes that are no longer buffered. Restart the timeout if more of a request or snapshot must follow.
@@ -161,7 +166,8 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         """
-        Release the connection's memory, forget its pending requests, and abandon a snapshot that was being received.
+        Give the connection's bytes back to the shared memory limit, and abandon a snapshot that was being received.
+        The consensus module still handles the pending requests, but the Raft transport now discards their replies.
         """
         self._broken = True
         self.setTimeout(None)
@@ -225,8 +231,8 @@ class RaftResponder(TimeoutMixin, Protocol):
             return
         slot = ResponseSlot()
         self._slots.append(slot)
-        # legacy is the version of a snapshot in an unsupported format, and None for all other requests.
-        message, header, legacy = request
+        # The third item is None, except for a snapshot in an unsupported format.
+        message, header, unsupported_version = request
         sender = header.id or header.address
         if not PROTOCOL_VERSION_MIN <= header.version <= PROTOCOL_VERSION:
             self._set_response(slot, encode_error(UNSUPPORTED_PROTOCOL))
@@ -242,16 +248,19 @@ class RaftResponder(TimeoutMixin, Protocol):
             # NOBODY is the empty header that Consul's Raft library puts in this response and in that to a snapshot.
             self._set_response(slot, encode_reply(message, NOBODY))
             consensus.receive(sender, message)
-        elif legacy is not None:
-            refusal = InstallSnapshotReply(consensus.term, False)
-            self._set_response(slot, encode_reply(refusal, NOBODY, f"unsupported snapshot version {legacy}"))
+        elif unsupported_version is not None:
+            refusal = InstallSnapshotReply(consensus.term, False)  # False is the field success
+            error = f"unsupported snapshot version {unsupported_version}"
+            self._set_response(slot, encode_reply(refusal, NOBODY, error))
         else:
             self._pass_to_consensus(slot, sender, message)
 
     def _pass_to_consensus(self, slot: ResponseSlot, sender: str, message: Message) -> None:
         """
         Give a request to the consensus module, with a new number in its field C{round}. The reply carries the same
-        number, by which the transport finds this connection and slot, and calls L{respond}.
+        number, by which the Raft transport finds this connection and slot, and calls L{respond}.
+
+        The bytes of a snapshot follow its request. The consensus module returns the object that will store them.
         """
         consensus = self._raft.consensus
         assert consensus is not None
@@ -281,11 +290,14 @@ class RaftResponder(TimeoutMixin, Protocol):
     def _on_disk_ready(self, _: None) -> None:
         """Resume reading a snapshot, now that the disk has caught up."""
         self._waits_for_disk = False
-        self.resetTimeout()
+        self.resetTimeout()  # the pause in reading must not count as the sender's silence
         self._update_reading()
 
     def _finish_snapshot(self) -> None:
-        """Tell the receiver that the snapshot is complete, and send the responses that were held back meanwhile."""
+        """
+        Report to the snapshot's receiver, if it has one, that all bytes have arrived. Then send the responses that are
+        ready: they were held back because a leader reads none while it sends a snapshot.
+        """
         receiver, self._receiver = self._receiver, None
         if receiver is not None:
             receiver.finished()
@@ -298,10 +310,12 @@ class RaftResponder(TimeoutMixin, Protocol):
         Send the consensus module's response to a request, after the responses to all earlier ones.
 
         @param number: the number that the request got when it was passed to the consensus module.
+        @param slot: the response's place in the order. Its timers get the request's duration in milliseconds.
         """
         self._rounds.discard(number)
         for timer in slot.timers:
             timer.add((self._raft.clock.seconds() - slot.started_at) * 1000)
+        # The refusal of another cluster's leader has no message in the wire protocol, so it is sent as an error.
         if isinstance(message, OtherClusterReply):
             self._set_response(slot, encode_error(OTHER_CLUSTER))
             return
