@@ -102,7 +102,11 @@ class RequestResolver:
 
     def __init__(self, api: API, routes: Iterable[Route], metrics: Metrics) -> None:
         """
-        Index the routes by path. A path that ends with a slash is a prefix, which a name such as a key may follow.
+        Index the routes by path. A path that ends with a slash is a prefix, which a name such as a key may follow. The
+        path C{/} is an exception, and matches only itself.
+
+        @param api: has the HTTP settings and the memory budget for caches. The actions get it as an argument.
+        @param metrics: the agent's metrics, to which the resolver adds those of the routes.
         """
         self._api = api
         self._settings = settings = api.settings
@@ -113,6 +117,8 @@ class RequestResolver:
         for route in routes:
             (self._prefixes if route.path.endswith(b"/") and route.path != b"/" else self._exact)[route.path] = route
         self._prefix_bytes_max = max(map(len, self._prefixes), default=0)
+        # COUNTED has the catalog routes for which Consul counts requests. count_requests registers those metrics, which
+        # are derived from the route's timer, and returns the counter of errors.
         self._errors: dict[tuple[bytes, str], Counter] = {
             (path, method): count_requests(metrics, settings.node_name, name, self._timer(method, path))
             for path, (method, name) in COUNTED.items()
@@ -128,7 +134,7 @@ class RequestResolver:
 
         If the path ends in a name that needs neither decoding nor normalizing, the cache's key leaves out that name. So
         the cached call may be for another name, which is then replaced in copies of its target and its request record.
-        Any other target is cached as a whole.
+        Any other target is cached as a whole. Nothing is cached for a long target or an unusual HTTP method.
 
         @param context: holds the caller's ACL token, from the request's headers. If the query has C{?token}, the call
             gets a context with that token instead.
@@ -167,6 +173,7 @@ class RequestResolver:
         if name and name != similar.path_suffix:
             target = RequestTarget(prefix + name, target.query, target.options)
             if self._settings.blocked:
+                # The configuration may block the path with this name, although it allows the cached one.
                 self._refuse_blocked(verb, target)
             # `rename` copies the record with the new name, which is faster than preparing it again.
             if action.rename is not None:
@@ -179,7 +186,7 @@ class RequestResolver:
             name or similar.path_suffix,
             prepared,
             similar.pretty,
-            context if similar.context is _NO_TOKEN else similar.context,
+            context if similar.context is _NO_TOKEN else similar.context,  # _NO_TOKEN: the query has no ?token
             similar.timer,
             similar.errors,
         )
@@ -189,16 +196,18 @@ class RequestResolver:
         Return the path of the route that serves a request's target, such as C{/v1/kv/}, or C{other} if no route does.
         """
         path = target.partition(b"?")[0]
-        route, _ = self._route(path, path)
+        route, _ = self._route(path, raw_path=path)  # percent escapes are not decoded here
         return "other" if route is None else route.path.decode()
 
     def timer_of(self, verb: bytes, target: bytes) -> Sample | None:
         """
         Return the metric that records the duration of requests with this HTTP method and target, or None if no route
         serves the target. This is for a request that was refused before it had a L{RouteCall}.
+
+        Unusual HTTP methods share the label L{OTHER}, since clients can invent any number of them.
         """
         path = target.partition(b"?")[0]
-        route, _ = self._route(path, path)
+        route, _ = self._route(path, raw_path=path)  # percent escapes are not decoded here
         return route and self._timer(verb.decode() if verb in _COMMON_METHODS else OTHER, route.path)
 
     def _resolve(self, verb: bytes, route: Route, target: RequestTarget, suffix: bytes) -> RouteCall | HTTPResponse:
@@ -234,6 +243,7 @@ class RequestResolver:
         prepared = None if action.prepare is None else action.prepare(self._api, target, suffix)
         # Refuse ?ns and ?partition, which only Consul Enterprise supports, unless this action ignores them.
         action.tenancy.check_query(target)
+        # Without ?token, the call gets the placeholder _NO_TOKEN, for which resolve() puts in each caller's context.
         token = target.get("token")
         return RouteCall(
             action,
@@ -242,7 +252,7 @@ class RequestResolver:
             prepared,
             "pretty" in target.query,
             Context(token=token) if token else _NO_TOKEN,
-            self._timer(method if verb in _COMMON_METHODS else OTHER, route.path),
+            self._timer(method if verb in _COMMON_METHODS else OTHER, route.path),  # unusual methods share one metric
             self._errors.get((route.path, method)),
         )
 
@@ -257,17 +267,19 @@ class RequestResolver:
         if raw_path in self._exact:
             return self._exact[raw_path], RequestTarget(raw_path, parse_query(query)), b""
         try:
-            # Unprintable characters in a path are refused, unless a setting allows them or an existing name may have
-            # them.
+            # Unprintable characters in a path are refused, unless a setting allows them. A request that changes or
+            # removes an object may have them too, since the object may have got such a name from a request's body.
             keep_unprintable = self._settings.keep_unprintable or _changes_existing_object(verb, raw_path)
-            target = parse_target(raw, keep_unprintable, self._ends_in_dotted_id(verb, raw_path))
+            # A path with "//", "." or ".." is redirected to its canonical form, unless these are part of an ID.
+            keep_segments = self._ends_in_dotted_id(verb, raw_path)
+            target = parse_target(raw, keep_unprintable, keep_segments)
         except Redirected as unclean:
             # If the canonical path also lacks the final slash of a prefix, correct both in one redirect.
             if unclean.path + b"/" in self._prefixes:
                 raise Redirected(unclean.path + b"/", query) from None
             raise
         route, suffix = self._route(target.path, raw_path)
-        # Redirect a path such as /v1/kv to /v1/kv/, unless a route has exactly that path.
+        # Redirect a path such as /v1/kv to /v1/kv/, unless a route has exactly that path (then `suffix` is empty).
         if (route is None or suffix) and target.path + b"/" in self._prefixes:
             raise Redirected(target.path + b"/", query)
         if route is None:
@@ -309,11 +321,11 @@ class RequestResolver:
 
     def _ends_in_dotted_id(self, verb: bytes, raw_path: bytes) -> bool:
         """
-        Return whether a request changes or removes one of the agent's services or checks by an ID that has dot
-        segments, such as C{..}. Such a path must not be normalized.
+        Return whether a request changes or removes one of the agent's services or checks by an ID in which a
+        segment starts with a dot, such as C{a/../b}.
 
-        Many HTTP clients send C{%2E} as a dot, so such an ID cannot always be escaped. A redirect would lead to another
-        ID.
+        Such a path must not get the usual redirect to its normalized form, which could name another ID. The client
+        cannot always prevent that by escaping the dots, since many HTTP libraries turn C{%2E} back into a dot.
         """
         if verb != b"PUT" or b"/." not in raw_path or not raw_path.startswith(b"/v1/agent/"):
             return False
@@ -341,6 +353,7 @@ def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | Non
             below = [path[len(prefix) :].rstrip(b"/") for path in longer]
             # The pattern is the prefix without "/v1/", and a lookahead for each longer path: acl/token/(?!self).
             prefixes.append(re.escape(prefix[4:]) + b"".join(b"(?!%b)" % re.escape(name) for name in below))
+    # Without any prefixes, the pattern (?!) stands in for them, and never matches.
     return re.compile(rb"(/v1/(?:%b))(%b)(\?.*|)" % (b"|".join(prefixes) or b"(?!)", PLAIN_NAME)).fullmatch
 
 
@@ -357,7 +370,7 @@ def _has_literal_slashes(route: Route, raw_path: bytes) -> bool:
     Return whether the request has the slashes of the route's path as real slashes, and not as C{%2F}. An escaped slash
     does not separate segments, so the route would not match.
     """
-    # A target that is a whole URL, such as http://host/path, is not checked.
+    # Usually the route's path is there without any escapes. A whole URL, such as http://host/path, is not checked.
     if raw_path.startswith(route.path) or raw_path[:1] != b"/":
         return True
     segments = route.path.rstrip(b"/").split(b"/")

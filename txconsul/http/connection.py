@@ -139,7 +139,7 @@ class HTTPConnection:
     @ivar _lingered: the number of bytes that were dropped while closing. If it is not 0, the client may still be
         sending.
     @ivar _yielded: whether the connection waits for a later turn to continue.
-    @ivar _reading: whether the transport reads from the client, and is not paused.
+    @ivar _reading: whether the transport reads from the client. L{_set_reading} pauses and resumes that.
     @ivar _serving: whether L{_serve} is running.
     @ivar _closing: whether the connection accepts no more requests.
     @ivar _ended: whether it also writes nothing more.
@@ -198,12 +198,13 @@ class HTTPConnection:
     # ---- transport events ----
 
     def makeConnection(self, transport: ITransport) -> None:
-        """Register with the factory and as the transport's producer. With TLS, start the handshake's timeout."""
+        """Register with the factory, and as the transport's push producer. With TLS, start the handshake's timeout."""
         self.transport = transport  # type: ignore[assignment]
         self.factory.connected(self)
-        self.transport.registerProducer(self, True)
+        self.transport.registerProducer(self, True)  # True means a push producer
         if not self.is_stream:
-            # With a large send buffer in the kernel, a slow reader would look like one that does not read at all.
+            # The connection sees a client's progress only when the kernel accepts more data. With a large send buffer
+            # there, a slow reader would look like one that does not read at all, and would be aborted.
             limit_kernel_buffer(transport)
         # Of the transports used here, those with TLS provide INegotiated.
         if INegotiated.providedBy(transport):
@@ -219,7 +220,12 @@ class HTTPConnection:
         self.factory.secured(self, self._reader.client)
 
     def dataReceived(self, data: bytes) -> None:
-        """Serve the received requests, or buffer the bytes while busy. A closing connection drops them."""
+        """
+        Parse and serve the received requests. Only buffer the bytes while reading is paused, the queue is full, or a
+        body is being sent in pieces.
+
+        A closing connection drops the bytes, and aborts if the client sends more than L{LINGER_BYTES_MAX} of them.
+        """
         if self._closing:
             self._lingered += len(data)
             if self._lingered > LINGER_BYTES_MAX:
@@ -240,7 +246,8 @@ class HTTPConnection:
             # No more input can arrive, so there is no need to linger.
             self.transport.loseConnection()
             return
-        if self._queue and self._drop_if(self._report_closed(self._ask_again)):
+        # Report the waiting requests to `gone_clients`, and abort if it wants all of them dropped.
+        if self._queue and self._abort_if_abandoned(self._report_closed(self._recheck_abandoned)):
             return
         if self._queue or self._stream is not None:
             self._set_deadline(self.factory.half_closed)
@@ -248,36 +255,40 @@ class HTTPConnection:
             # are still unparsed: one of them may release a lock, and must not be lost.
             if self._reader.empty:
                 self.factory.closed_by_client(self)
-        self._decide_next_step(False)
+        self._decide_next_step(turn_over=False)
 
     def _report_closed(self, ask_again: Callable[[], object] | None = None) -> bool:
         """
-        Report each unfinished request to C{factory.gone_clients}, with the time that the client waited before it
-        closed. Return whether all queued requests are to be dropped. The result is false if one has its response
-        already.
+        Report to C{factory.gone_clients} that the client has closed, and how long it had waited for each unfinished
+        request. That object counts such requests to detect an overload, and replies for each whether to drop it.
 
-        @param ask_again: C{gone_clients} may call this later, if it detects an overload only after it has answered.
+        @param ask_again: a function that repeats this question. C{gone_clients} calls it if it has kept a request, and
+            then finds that the agent is overloaded.
+        @return: whether all queued requests are to be dropped. That is false if one of them has its response already.
         """
         now, report = self.factory.clock.seconds(), self.factory.gone_clients.on_closed
         drops = [one.deferred is not None and report(one.request, now - one.started, ask_again) for one in self._queue]
         return all(drops)
 
-    def _ask_again(self) -> None:
+    def _recheck_abandoned(self) -> None:
         """
         Ask C{factory.gone_clients} once more whether to drop the waiting requests of a client that has closed, and
-        abort the connection if so.
+        abort the connection if so. C{gone_clients} calls this when it detects an overload after the client's close.
         """
         report = self.factory.gone_clients.on_closed
         if self._queue:
             # These requests were reported before. A waiting time of 0 keeps them from being counted twice.
-            self._drop_if(all(slot.deferred is not None and report(slot.request, 0.0) for slot in self._queue))
+            are_abandoned = all(slot.deferred is not None and report(slot.request, 0.0) for slot in self._queue)
+            self._abort_if_abandoned(are_abandoned)
 
-    def _drop_if(self, are_abandoned: bool) -> bool:
+    def _abort_if_abandoned(self, are_abandoned: bool) -> bool:
         """
-        Abort the connection if its waiting requests are abandoned, unless it has unparsed input or is sending a body.
-        Return whether it was aborted.
+        Abort the connection if its waiting requests are abandoned, and return whether it was aborted.
 
-        @param are_abandoned: whether the client has closed, and the factory wants all its waiting requests dropped.
+        That verdict covers only the queue. So the connection stays open while it is sending a body, or has unparsed
+        input, which may be a request that must not be lost, such as the release of a lock.
+
+        @param are_abandoned: whether the client has closed, and C{factory.gone_clients} wants the whole queue dropped.
         """
         if not (are_abandoned and self._reader.empty and self._stream is None):
             return False
@@ -290,7 +301,10 @@ class HTTPConnection:
         """Do nothing when this side's own half-close is complete. L{IHalfCloseableProtocol} requires this method."""
 
     def connectionLost(self, reason: Failure = DONE) -> None:
-        """Release everything that the connection holds, and cancel the requests that wait for responses."""
+        """
+        Release everything that the connection holds. Cancel the requests that still run, if C{factory.gone_clients}
+        allows that. The others, such as the release of a lock, run to their end, and their responses are discarded.
+        """
         if self._lost:
             return
         self._lost = self._closing = self._ended = True
@@ -301,14 +315,18 @@ class HTTPConnection:
         self._reader.abandon()
         if stream is not None:
             stream.close()
-        # After a half-close, readConnectionLost has reported these requests already.
+        # Report the unfinished requests to `gone_clients`, which counts them to detect an overload. After a half-close,
+        # readConnectionLost has done that already, and they must not be counted twice.
         if self._queue and not self._half_closed:
             self._report_closed()
         self._drop_queue()
         self.factory.disconnected(self)
 
     def pauseProducing(self) -> None:
-        """Stop reading and writing, because the transport's buffer is full."""
+        """
+        Stop reading requests and sending bodies, because the transport's buffer for sending is full. Start the timeout
+        within which the client must read that buffer.
+        """
         self.paused = True
         self._set_reading()
         self._set_deadline(self.factory.unread)
@@ -337,6 +355,7 @@ class HTTPConnection:
         out: list[bytes] = []
         # What is left of the share of this turn, counted in requests.
         left = TURN_REQUESTS_MAX
+        # An HTTP/2 stream calls the application too, but holds the response back until there is memory for it.
         respond = factory.application if self.http2_stream is None else self.http2_stream.respond
         self._serving = True
         try:
@@ -362,6 +381,7 @@ class HTTPConnection:
                     break
                 request = reader.next()
         except RequestUnreadable as error:
+            # Here and below, the factory makes the error response. It is the last response of the connection.
             self._refuse(None, factory.unreadable(reader.client, error), out)
         except BodyRefused as error:
             self._refuse(error.request, factory.refused(error.request, error.reason), out)
@@ -369,7 +389,7 @@ class HTTPConnection:
         if out:
             self.transport.write(out[0] if len(out) == 1 else b"".join(out))
         if not reader.empty or self._needs_decision():
-            self._decide_next_step(left <= 0)
+            self._decide_next_step(turn_over=left <= 0)
 
     def _needs_decision(self) -> bool:
         """
@@ -395,11 +415,13 @@ class HTTPConnection:
             return
         reader, factory = self._reader, self.factory
         if self._stream is not None:
+            # Send more of the current body. No further request is served before its end.
             self._end_request_deadline()
             self._set_reading()
             self._advance()
             return
         if self._closing:
+            # Close only when all queued responses are sent.
             if not self._queue:
                 self._finish()
             else:
@@ -414,6 +436,7 @@ class HTTPConnection:
             self._wait_for_sink()
         elif not self._queue and not self.paused and not self._yielded:
             if self._half_closed:
+                # Every complete request has its response, and the client can send no more.
                 self._closing = True
                 self._finish()
                 return
@@ -433,7 +456,10 @@ class HTTPConnection:
         self._set_reading()
 
     def _end_request_deadline(self) -> None:
-        """Stop the time limit for the arrival of a request. It does not apply to the response."""
+        """
+        Stop the current timeout if it limits the arrival of a request, and leave any other one running. The timeout
+        C{handshaking} is such a limit too, since it lasts beyond the TLS handshake until the first request.
+        """
         factory = self.factory
         if self._timing in (factory.slow_heads, factory.slow_bodies, factory.handshaking):
             self._set_deadline(None)
@@ -447,6 +473,7 @@ class HTTPConnection:
         self._sink_ready = sink_ready
 
         def proceed(result: object) -> None:
+            """Pass more of the body to the sink, which is ready again, or abort if C{result} is the sink's failure."""
             self._reader.waiting = self._sink_ready = None
             if isinstance(result, Failure):
                 _log.failure("Failed to store a request body", result)
@@ -469,6 +496,7 @@ class HTTPConnection:
             and self._reader.waiting is None
             and (not busy or self._reader.held < AHEAD_BYTES_MAX)
         )
+        # After a half-close no more input can arrive, so the transport is left as it is.
         if should_read is not self._reading and not self._lost and not self._half_closed:
             self._reading = should_read
             if should_read:
@@ -505,13 +533,17 @@ class HTTPConnection:
             self._set_reading()
 
     def take_turn(self) -> None:
-        """Continue after L{wait_for_turn}, unless the connection has ended since."""
+        """Continue to send and serve. The factory calls this when a connection that has yielded gets its next turn."""
         self._yielded = False
         if not self._lost:
             self._advance()
 
     def _set_deadline(self, deadlines: Deadlines[HTTPConnection] | None) -> None:
-        """Start one of the factory's timeouts, and stop the previous one. None only stops it."""
+        """
+        Replace the connection's current timeout. If the same one is running already, it starts again from now.
+
+        @param deadlines: one of the factory's timeouts, such as C{factory.unread}, or None for no timeout.
+        """
         if self._timing is not None and self._timing is not deadlines:
             self._timing.stop(self)
         self._timing = deadlines
@@ -533,8 +565,8 @@ class HTTPConnection:
             # The client does read, but this HTTP/2 stream shares the connection with others. Give it more time.
             self._set_deadline(timing)
         else:
-            # Log an unread response, unless an HTTP/2 stream has sent it all and only waits for the rest of its
-            # request.
+            # The timeout is `handshaking`, `half_closed` or `unread`. Only the last is logged, and not for an HTTP/2
+            # stream that has sent its whole response and only waits for the rest of its request.
             if timing is factory.unread and not (self.http2_stream is not None and self.http2_stream.is_lingering):
                 factory.log_unread(self.host, self._reader.client)
             self.transport.abortConnection()
@@ -545,9 +577,10 @@ class HTTPConnection:
         the connection.
         """
         out: list[bytes] = []
-        self._refuse(None, self.factory.unreadable(self._reader.client, error), out)
+        response = self.factory.unreadable(self._reader.client, error)
+        self._refuse(request=None, response=response, out=out)
         self.transport.write(b"".join(out))
-        self._decide_next_step(False)
+        self._decide_next_step(turn_over=False)
 
     # ---- responses ----
 
@@ -565,13 +598,14 @@ class HTTPConnection:
 
     def _on_response(self, response: object, slot: _Slot) -> None:
         """
-        Store a queued request's response or error response, and send it if it is next in order.
+        Store a queued request's response in its slot, and send that response if it is next in order.
 
-        @param response: the application's result: a response, or a C{Failure}.
+        @param response: the application's result. For anything but a response, usually a C{Failure}, the factory makes
+            an error response.
         """
         slot.deferred = None
         queue = self._queue
-        if slot not in queue:  # it was cancelled
+        if slot not in queue:  # the queue was dropped, because the connection is closing or lost
             if isinstance(response, HTTPResponse):
                 # The body will never be sent, so release what it holds.
                 close(response.body)
@@ -610,23 +644,24 @@ class HTTPConnection:
         Continue the connection's work: send more of the body that is being sent in pieces, then the responses that are
         ready and next in order, and then serve further requests if that is possible.
         """
-        stream = self._stream
-        if stream is not None:
-            # send() returns whether the body is complete.
-            if not stream.send():
+        current_body = self._stream
+        if current_body is not None:
+            is_complete = current_body.send()
+            if not is_complete:
                 return
             self._stream = None
         out: list[bytes] = []
         self._add_ready_responses(out)
         if out:
             self.transport.write(b"".join(out))
-        # Continue in a later turn if a new body is to be sent in pieces, or if one has just ended and requests follow.
-        if self._stream is not None or (stream is not None and not self._closing and not self._reader.empty):
+        # Let other connections run first (rule 4) if one of these responses has started a new body in pieces, or if
+        # such a body has just ended and more requests follow.
+        if self._stream is not None or (current_body is not None and not self._closing and not self._reader.empty):
             self.wait_for_turn()
         elif self._closing or self._reader.empty or self.paused or self._is_queue_full():
             # No further request can be served now, but the connection may have to close or to change its timeout.
             if not self._reader.empty or self._needs_decision():
-                self._decide_next_step(False)
+                self._decide_next_step(turn_over=False)
         else:
             self._serve()
 
@@ -644,9 +679,10 @@ class HTTPConnection:
         else:
             connection = self._connection_header(request, response)
         body = response.body
+        # The limit is lower with HTTP/2, where one client can have thousands of responses in memory.
         whole_bytes_max = WHOLE_STREAM_BODY_BYTES_MAX if self.is_stream else WHOLE_BODY_BYTES_MAX
         if body.__class__ is bytes and len(body) <= whole_bytes_max:
-            if not body and response.status in _NO_BODY:
+            if not body and response.status in _NO_BODY:  # 204 and 304 get no Content-Length
                 out.append(b"%b%b%b\r\n" % (prefix, response.head, connection))
             else:
                 out.append(
@@ -660,7 +696,8 @@ class HTTPConnection:
                     )
                 )
             return
-        # Its `framing` is the header that says where the body ends: Content-Length, Transfer-Encoding, or none.
+        # `stream.framing` is the header line that says where the body ends: Content-Length, Transfer-Encoding, or none.
+        # Only HTTP/1.1 has chunked bodies.
         stream = Streaming(self, response, may_chunk=request.version == 11 and not self.is_stream)
         if not stream.framing and not self.is_stream:  # only the end of the connection marks the end of the body
             connection = b"Connection: close\r\n"
@@ -681,6 +718,7 @@ class HTTPConnection:
         if response.close:
             # The application wants the connection closed after this response, so later requests get none.
             self._drop_queue()
+        # The queue has only later requests. While any are left, this response is not the last one.
         if not self._queue and (response.close or self._closing or not request.keep_alive):
             self._closing = True
             return b"Connection: close\r\n"
@@ -698,8 +736,9 @@ class HTTPConnection:
         """
         self._closing = True
         self._reader.abandon()
-        # A response is formatted for a request, so use a placeholder: a GET in HTTP/1.1 without keep-alive.
-        request = Request(b"GET", b"", {}, "", 11, False) if request is None else request
+        if request is None:
+            # The form of a response depends on its request, so use a placeholder in HTTP/1.1.
+            request = Request(method=b"GET", target=b"", headers={}, client="", version=11, keep_alive=False)
         if self._queue or self._stream is not None:
             self._queue.append(_Slot(request, response))
         else:
@@ -708,7 +747,10 @@ class HTTPConnection:
         self._lingered = 1  # the client may still be sending
 
     def close_soon(self) -> None:
-        """Close the connection after the running requests, because the server stops."""
+        """
+        Close the connection as soon as its running requests have their responses. This is used when the server stops,
+        when the connection has been idle for too long, and to limit an HTTP/2 stream to one request.
+        """
         if self._lost or self._ended:
             return
         if self._reader.in_body:
@@ -740,8 +782,8 @@ class HTTPConnection:
         self._ended = True
         transport = self.transport
         transport.unregisterProducer()
-        # Linger if the client may still be sending: close only the sending side, and drop further input. This is only
-        # for plain connections, not for TLS (INegotiated) or a stream of HTTP/2.
+        # Linger if the client may still be sending: close only the sending side, and drop further input. A transport
+        # with TLS (INegotiated) waits for the client's close by itself, and an HTTP/2 stream closes no socket.
         if self._lingered and not (self._half_closed or self.is_stream) and not INegotiated.providedBy(transport):
             self._set_deadline(self.factory.lingering)
             # Look at the class, because a wrapping transport forwards unknown attributes to the transport below it. A

@@ -99,8 +99,8 @@ class HeaderBlock(Struct, gc=False):
         Store one header, and note what it says about the host, the body's length and the connection. httptools calls
         this for each header line.
 
-        @raise RequestUnreadable: there are too many lines, a value is too long, or the transfer encoding is not
-            supported.
+        @raise RequestUnreadable: there are too many lines, the transfer encoding is not supported, or the value is too
+            long for a header that txconsul interprets. Other headers are limited only by the size of the whole head.
         """
         self.lines += 1
         if self.lines > HEADERS_MAX:
@@ -121,6 +121,7 @@ class HeaderBlock(Struct, gc=False):
                 raise RequestUnreadable(501, "Unsupported transfer encoding")
             self.length = CHUNKED
         elif name == b"connection":
+            # The value is a list with commas. With a comma at each end too, a search matches only whole options.
             options = b",%b," % value.lower().translate(None, b" \t")
             if b",close," in options:
                 self.flags |= _CLOSE
@@ -135,19 +136,19 @@ def _parse_block(block: bytes) -> HeaderBlock:
     Parse the header lines of a request with httptools, which is given a dummy request line before them.
 
     @param block: the last digit of the HTTP version, followed by the header lines.
-
     @raise RequestUnreadable: the lines are malformed, too many, name no single host, or give the body a framing that is
         not supported.
     """
+    # Check for bare line feeds before httptools does, so that the error is the same as when the head arrives in parts.
     if block.count(b"\n") != block.count(b"\r\n"):
-        raise RequestUnreadable(400, _LONE_LINE_FEED)  # checked first, as for a head that arrives in parts
+        raise RequestUnreadable(400, _LONE_LINE_FEED)
     parsed = HeaderBlock()
     try:
         httptools.HttpRequestParser(parsed).feed_data(b"GET / HTTP/1.1%b\r\n\r\n" % block[1:])
     except httptools.HttpParserUpgrade:
         pass  # an offer to upgrade the protocol, which the server may ignore (RFC 9110, 7.8)
     except httptools.HttpParserError as error:
-        # httptools raises its own error; that of the callback is its context.
+        # httptools calls parsed.on_header for each line. If that raises an error, it is the context of httptools' own.
         refusal = error.__context__
         raise refusal if isinstance(refusal, RequestUnreadable) else RequestUnreadable(400, _BAD_HEADERS) from None
     flags = parsed.flags
@@ -255,6 +256,7 @@ class Rules:
         match = _match_head(data)
         if match is None:
             raise _request_line_error(data)
+        # `lines` is the unparsed block: the last digit of the HTTP version, followed by the header lines.
         method, target, lines = match.groups()
         block = self.blocks.get(lines)
         if block is None:
@@ -339,9 +341,9 @@ class RequestReader:
 
     def receive(self, data: bytes) -> Request | None:
         """
-        Add received bytes, and return the first request that they complete.
+        Add received bytes, and return the first request that they complete, or None if they complete none.
 
-        @raise RequestUnreadable: they are not a valid request.
+        @raise RequestUnreadable: the bytes are not a valid request.
         @raise BodyRefused: the body is too large, or its sink failed.
         """
         if self.empty:
@@ -384,7 +386,8 @@ class RequestReader:
         if end < 0 or data[at] == 13:
             return self._buffer_partial_head()
         if data.__class__ is not bytes:
-            # The head came in parts, and is complete now. Reset what was kept for it, and stop counting its memory.
+            # The buffer is a bytearray, since it was filled in parts. The head must be bytes, to be a key of the cache.
+            # Also reset the state of the search for the head's end, and stop counting its memory as unfinished.
             data = self._data = bytes(data)
             self._scanned = 0
             self._line_seen = False
@@ -405,6 +408,7 @@ class RequestReader:
         else:
             heads.hits += 1
         block = head.block
+        # The request has no body (b"") and no sink (None) yet.
         request = Request(
             head.method, head.target, block.headers, self.client, block.version, block.keep_alive, b"", None, head
         )
@@ -469,17 +473,18 @@ class RequestReader:
             self._at = at
             self._scanned = 0
             return self.next()
+        # Move the head to the start of a bytearray, to which its later parts can be appended without another copy.
         if not isinstance(data, bytearray) or at:
             data = self._data = bytearray(data[at:])
             self._at = 0
-        start = max(self._scanned - 1, 0)
+        start = max(self._scanned - 1, 0)  # earlier calls have checked the bytes before this offset
         # Validate the request line once, as soon as it is complete.
         if not self._line_seen and data.find(b"\n", start) >= 0:
-            line = bytes(data)
-            if len(line) > TARGET_BYTES_MAX:
-                _check_target_size(line)
-            if _match_head(line) is None:
-                raise _request_line_error(line)
+            partial_head = bytes(data)
+            if len(partial_head) > TARGET_BYTES_MAX:
+                _check_target_size(partial_head)
+            if _match_head(partial_head) is None:
+                raise _request_line_error(partial_head)
             self._line_seen = True
         if _search_bare_line_feed(data, start) is not None:
             raise RequestUnreadable(400, _LONE_LINE_FEED)
@@ -502,7 +507,7 @@ class RequestReader:
             # The Expect header asks for something other than 100-continue.
             raise RequestUnreadable(417)
         length = block.length
-        if length == 0:
+        if length == 0:  # the request has an Expect header, but no body
             return request
         if length == CHUNKED and request.version == 10:
             raise RequestUnreadable(400, "a chunked body in HTTP/1.0")
@@ -519,7 +524,8 @@ class RequestReader:
             self.abandon()
             raise BodyRefused(request, error) from error
         data, at = self._data, self._at
-        if 0 < length <= len(data) - at and request.sink is None:  # it came with the head, as most bodies do
+        # Most bodies have arrived whole with their head, and need no BodyReader. A chunked one has a negative `length`.
+        if 0 < length <= len(data) - at and request.sink is None:
             request.body = bytes(data[at : at + length])
             self._skip(at + length)
             return request
@@ -572,6 +578,7 @@ class RequestReader:
         self._release()
         self._request = self._body = None
         self.expecting = False
+        # Any bytes that are left belong to later requests.
         self.empty = not self._data
         if self._data:
             self._data = bytes(self._data)

@@ -6,6 +6,12 @@ the I{target} (the path with the query). Its parameter C{rest} is the path after
 service. The record is kept as C{call.prepared}. Second, the method is called. Third, a C{_render} function turns the
 method's result into the HTTP response.
 
+In a request record, C{options} holds the parameters that all reads share, such as C{?index}, C{?stale} and C{?filter}.
+C{source} is the node named by C{?near}: the results are sorted by their network distance from it.
+
+Consul serves some health queries by I{streaming}: from a copy of the instances that a gRPC stream keeps current, and
+not by a call to a server. Those responses differ in details, and the routes here reproduce the differences.
+
 C{responses.view_response} converts the result's value with a given function, encodes it as JSON, and caches that JSON.
 A C{head} holds header lines of the response. C{map_rows} is like C{map}, but returns a list if there are only a few
 rows. Many rows are converted only while the response is sent.
@@ -169,23 +175,24 @@ def _render_health(api: API, call: RouteCall, result: ReadResponse) -> HTTPRespo
     """
     Render the instances of a service with their nodes and checks.
 
-    Consul serves blocking and cached health queries by I{streaming}: from a copy that a gRPC stream keeps current. Such
-    a response has null for empty maps, and says C{streaming} in a header. For C{/v1/health/connect/} (C{connect} in the
-    request record), it lists only instances in the mesh, and applies C{?tag}. Where Consul would stream, this function
-    reproduces those differences.
+    If Consul would stream the query, the response has null for empty maps, and C{streaming} in the header
+    C{X-Consul-Query-Backend}. For C{/v1/health/connect/} (C{connect} in the request record), such a response also lists
+    only instances in the mesh, and only those that have the tags of C{?tag}.
     """
     head = _consistency_head(call, result)
-    to_json = _HealthJSON(api.instances, _instance_json)
+    to_json = _HealthJSON(cache=api.instances, to_json=_instance_json)
+    # The first test is only a shortcut: a request with the default options has neither ?index nor ?cached.
     if call.prepared.options is not DEFAULT and _uses_streaming(api, call):
         # A client agent reports streaming only if it has really used it. A server always does, to match Consul.
         if result.streamed or api.settings.is_server:
             head = head.replace(_BLOCKING, _STREAMING)
-        to_json = _HealthJSON(api.instances, _streamed_instance_json, call.prepared.connect)
+        to_json = _HealthJSON(api.instances, _streamed_instance_json, only_mesh=call.prepared.connect)
         if call.prepared.connect and call.prepared.service_tags:
             tagged = [instance for instance in result.value if _has_tags(instance.service, call.prepared.service_tags)]
             # The view has the cached JSON of the unfiltered list, so it must not be used.
             result = msgspec.structs.replace(result, value=tagged, view=None)
     if api.settings.translate_wan_addrs:
+        # With this setting, the instances of another datacenter are shown with their WAN addresses.
         return responses.view_response(
             api, call, result, translating_converter(api.settings, call.prepared.datacenter, to_json), head
         )
@@ -210,6 +217,8 @@ class _HealthJSON(msgspec.Struct, frozen=True):
     """
     Prepares instances for JSON. The JSON of those in a long list is cached, since most stay the same after a change.
 
+    @ivar cache: the encoded JSON of single instances, which all requests of the agent share.
+    @ivar to_json: converts one instance to its form for JSON.
     @ivar only_mesh: list only proxies, mesh-native services and terminating gateways, as Consul's streaming does.
     """
 
@@ -281,6 +290,7 @@ def _render_node(
             "Services": dict(services_json) if isinstance(services_json, list) else Members(services_json),
         }
 
+    # The JSON is used again for equal requests for as long as `result.value` stays equal.
     return responses.cached_json_response(api, call, result.value, make, _consistency_head(call, result))
 
 
@@ -288,7 +298,7 @@ def _render_node_list(
     api: API, call: RouteCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
 ) -> HTTPResponse:
     """
-    Render a node with a list of its services.
+    Render a node with a list of its services. If the node does not exist, C{Node} is null.
 
     If there are no services to show, C{Services} is null. It is an empty list instead if the request has C{?filter}, as
     in Consul, or if ACLs have hidden the node's services (C{result.hidden}).
@@ -313,6 +323,7 @@ def _meta_filters(target: RequestTarget) -> dict[str, str] | None:
     parameters = target.query.get("node-meta")
     if not parameters:
         return None
+    # [::2] takes the name and the value, and skips the colon between them.
     return dict([pair.partition(":")[::2] for pair in parameters])
 
 
@@ -345,8 +356,10 @@ def _of_node_with_central_config(api: API, target: RequestTarget, rest: bytes) -
 
 def _of_service(api: API, target: RequestTarget, rest: bytes, must_be_passing: bool = False) -> ServiceSpecificRequest:
     """
-    Return the request record for a read of one service, from the query and the service's name in C{rest}. The record's
-    C{source} is the node named by C{?near}: the instances are sorted by their distance from it.
+    Return the request record for a read of one service, from the query and the service's name in C{rest}. Without
+    C{?near}, its C{source} is L{NOWHERE}, which means no sorting by distance.
+
+    @param must_be_passing: whether to return only the instances whose health checks all pass.
     """
     options, query = options_of(api, target), target.query
     return ServiceSpecificRequest(
@@ -374,13 +387,14 @@ def _of_mesh(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificReq
 def _of_health(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecificRequest:
     """
     Return the request record for a health query of one service. C{?passing} selects only healthy instances. Sameness
-    groups, a feature of Consul Enterprise, are refused.
+    groups (C{?sg} or C{?sameness-group}), a feature of Consul Enterprise, are refused.
     """
     query = target.query
     group = ("sg" in query or "sameness-group" in query) and (target.get("sg") or target.get("sameness-group"))
     if group and target.get("peer"):
         raise BadRequest("peer-name and sameness-group are mutually exclusive")
-    request = _of_service(api, target, rest, "passing" in query)
+    # The errors of _of_service, such as a missing name, take priority over the refusal of the group.
+    request = _of_service(api, target, rest, must_be_passing="passing" in query)
     if group:
         raise InvalidRequest("sameness groups are not supported in consul CE")
     # A bare ?passing means true, which is set already. A value, as in ?passing=false, overrides that.
@@ -450,7 +464,7 @@ class NoStreamingServer(Unavailable):
 def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]:
     """
     Return the actions of a route for the health of a service. If a C{?cached} request that Consul would stream finds no
-    server, it fails with L{NoStreamingServer}.
+    server, it fails with L{NoStreamingServer}, which has the status 503 and the text of Consul's error for that case.
     """
     action = reads(catalog.health_service_nodes, prepare, _render_health, cached=True, rename=rename_service)
 
@@ -467,8 +481,9 @@ def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]
 
 def _translate_stream_error(failure: Failure) -> Failure:
     """
-    Replace an error that means "no server is reachable" by L{NoStreamingServer}. L{NoLeader} and
-    L{DatacenterUnreachable} are kept, since a server has returned them and they name the cause.
+    Replace an error that means "no server is reachable" by L{NoStreamingServer}, which is Consul's error when streaming
+    finds no server. L{NoLeader} and L{DatacenterUnreachable} are kept, since a server has returned them and they name
+    the cause.
     """
     error = failure.value
     # A RemoteError comes from another agent and has only a text, so its cause is recognized by that text.
@@ -486,8 +501,9 @@ def _register_request(api: API, call: RouteCall, request: Request) -> RegisterRe
     The method that registers the service accepts such a conflict, because agents must still be able to send their
     stored registrations. If the service also breaks other rules (C{service_problem}), the method reports those instead.
     """
-    record = _decode_write(api, call, RegisterRequest, request.body, registration)
+    record = _decode_write(api, call, RegisterRequest, request.body, change=registration)
     service = record.service
+    # An ordinary service has an empty `kind`. Each _problem function returns an error's text, or "" if there is none.
     if service is not None and service.kind and not service_problem(service) and (problem := port_problem(service)):
         raise BadRequest(f"Invalid proxy: {problem}")
     return record
@@ -506,7 +522,7 @@ def _decode_write(
 ) -> Change:
     """
     Decode the JSON body of a catalog write as a record of the class C{record}. A C{Datacenter} in the body has priority
-    over C{?dc}.
+    over C{?dc}. A C{Namespace} in the body is refused, with the hint that only Consul Enterprise has namespaces.
 
     @param change: adjusts the decoded JSON before it becomes a record, for example to accept other names for fields.
     """

@@ -44,7 +44,7 @@ _RAW = b"Content-Security-Policy: sandbox\r\nContent-Type: text/plain\r\nX-Conte
 
 
 def _of_key(api: API, target: RequestTarget, key: bytes) -> KeyRequest:
-    """Return the request record for reading one key. The key must not be empty."""
+    """Return the request record for reading one key. Refuse a malformed option such as C{?wait}, then an empty key."""
     request = KeyRequest(options=options_of(api, target), datacenter=datacenter(api, target), key=key)
     if not key:
         raise BadRequest("Missing key name")
@@ -63,8 +63,10 @@ def _of_prefix(api: API, target: RequestTarget, prefix: bytes) -> KeyRequest:
 
 def _of_key_list(api: API, target: RequestTarget, prefix: bytes) -> KeyListRequest:
     """
-    Return the request record for C{?keys}, which lists the names below a prefix. Consul's misspelling C{seperator} is
-    accepted as a parameter too, and is the name of the record's field.
+    Return the request record for C{?keys}, which lists the names below a prefix.
+
+    With C{?separator=/}, each name is cut after the first slash that follows the prefix, as in a directory listing.
+    Consul's misspelling C{seperator} is accepted as a parameter too, and is the name of the record's field.
     """
     separator = target.get("separator") if target.has("separator") else target.get("seperator")
     return KeyListRequest(
@@ -87,7 +89,8 @@ def _render_entry(api: API, call: RouteCall, result: ReadResponse[DirEntry | Non
     """
     Render one key as a JSON list with one entry, or respond with 404 if the key does not exist.
 
-    The JSON of a small entry is cached, and used again while the store returns the same entry object.
+    The JSON of a small entry is cached in C{call}, which equal requests share. Entries are immutable, so that JSON is
+    valid for as long as the store returns the same entry object.
     """
     entry = result.value
     settings = api.settings
@@ -104,15 +107,20 @@ def _render_entry(api: API, call: RouteCall, result: ReadResponse[DirEntry | Non
     else:
         # Count the hit for the cache's metrics.
         api.bodies.hits += 1
+    # The header lines are those of every response, those of this read, and the Content-Type.
     return HTTPResponse(200, settings.common_head + head + responses.JSON, data)
 
 
 def _render_raw(api: API, call: RouteCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
-    """Render a key's bare value for C{?raw}, or respond with 404 if the key does not exist."""
+    """
+    Render a key's bare value for C{?raw}, or respond with 404 if the key does not exist. The headers in C{_RAW} keep a
+    browser from running the value as a page or a script.
+    """
     head = responses.meta_head(result)
-    if result.value is None:
+    entry = result.value
+    if entry is None:
         return responses.empty_response(api.settings, 404, head)
-    return responses.bytes_response(api.settings, result.value.value or b"", head + _RAW)
+    return responses.bytes_response(api.settings, entry.value or b"", head + _RAW)
 
 
 def _render_entries(api: API, call: RouteCall, result: ReadResponse[Iterable[DirEntry]]) -> HTTPResponse:
@@ -139,7 +147,10 @@ def _names(keys: Iterable[bytes]) -> Iterable[str]:
 
 
 def _refuse_conflict(target: RequestTarget, *names: str) -> None:
-    """Raise L{BadRequest} if the query has more than one of the parameters C{names}, which exclude each other."""
+    """
+    Raise L{BadRequest} if the query has more than one of the parameters C{names}, which exclude each other. The error's
+    text repeats the whole query, sorted by the parameters' names.
+    """
     if len(target.query.keys() & names) > 1:
         pairs = [(name, parameter) for name, values in sorted(target.query.items()) for parameter in values]
         query = urlencode(pairs, encoding="utf-8", errors="surrogateescape")
@@ -172,7 +183,10 @@ class KeyWrite(Struct, frozen=True, gc=False):
     modify_index: int = 0
 
     def with_value(self, value: bytes) -> KVSRequest:
-        """Return the request record for C{KVS.Apply}, with the HTTP body as the key's value."""
+        """
+        Return the request record for C{KVS.Apply}, with the HTTP body as the key's value. An empty body is stored as
+        None, which a read shows as null.
+        """
         entry = DirEntry(
             key=self.key, flags=self.flags, session=self.session, modify_index=self.modify_index, value=value or None
         )
