@@ -130,6 +130,10 @@ class BlockingQuery:
         """
         Start the query's timeout, and watch for changes of its result and of its token's permissions.
 
+        @param server: the server's state, clock and settings. Its C{blocking} counts the queries that wait.
+        @param token_watches: calls back when the permissions of a token change.
+        @param method: the declaration of the read, with its function and its watch keys.
+        @param context: the caller's token, and where the request comes from.
         @param present: the current result, whose index is not new; or a Deferred of a result that is still being read.
         @param read_indexes: set if a follower serves a query that must not be stale. It waits for the leader's read
             index.
@@ -149,7 +153,8 @@ class BlockingQuery:
         self._read_indexes = read_indexes
         self.done: Deferred[ReadResponse[object] | Unfinished] = Deferred(self._on_cancel)
         wait = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
-        # Thousands of queries may time out together, so their timeouts pass through the queue server.timeouts.
+        # Thousands of queries may time out together. So the timer passes _on_expiry(self) to the queue server.timeouts,
+        # which spreads such calls over several turns. None is the group within that queue, the same for all queries.
         self._timer: IDelayedCall | None = server.clock.callLater(
             wait, server.timeouts.run, None, BlockingQuery._on_expiry, self
         )
@@ -162,13 +167,14 @@ class BlockingQuery:
             # Give up if this follower's state is no longer kept current.
             read_indexes.watch(self._give_up)
         if isinstance(present, tuple):
+            # The method's optional absent function says whether the result's value means "not found".
             self._absent = method.absent is not None and method.absent(present[1])
-            self._limit_wait(present[0])
+            self._shorten_wait_after_restore(present[0])
             self._start_watch()
         else:
-            self._await_read(present, False)
+            self._await_read(present, force=False)
 
-    def _limit_wait(self, index: int) -> None:
+    def _shorten_wait_after_restore(self, index: int) -> None:
         """
         Shorten the wait to a second if the client's index may be that of a write which a recent restore has undone.
 
@@ -180,10 +186,10 @@ class BlockingQuery:
         server, timer = self._server, self._timer
         if index < self._min_index and timer is not None and timer.active():
             now = server.clock.seconds()
-            # restored is the log index of a recent restore, or 0. The writes up to kept_index have survived it. So
-            # limit_wait shortens the wait only if the client's index is above kept_index, and at most restored.
+            # The log index of a recent restore, or 0 if there was none. The writes up to kept_index have survived it.
             restored = server.consensus.replaced_index(now - AFTER_RESTORE_SECONDS)
             rest = timer.getTime() - now
+            # limit_wait returns at most a second if the client's index is above kept_index, and not above restored.
             if (seconds := limit_wait(rest, self._min_index, max(index, server.store.kept_index), restored)) < rest:
                 timer.reset(seconds)
 
@@ -196,22 +202,22 @@ class BlockingQuery:
         """
         Read again, because a write has touched one of the query's watch keys.
 
-        A consistent query first verifies that this server still leads. If the server stops, or its whole state was
-        replaced, the query responds without waiting any longer.
+        At the leader, a consistent query first verifies that this server still leads. All watches also fire when the
+        server stops, or a snapshot replaces its state. The query then responds without waiting any longer.
         """
         self._watch = None
         if self._server.closing or self._server.store.tables is not self._tables:
             self._finish()
             return
         if self._reading is not None:
-            return  # the running read may be outdated: it is repeated at its end
+            return  # _on_result repeats the running read, unless its result is new already
         if self._read_indexes is None and self._request.options.require_consistent:
             # The result is None if the leadership is confirmed at once, and otherwise a Deferred.
             waiting = self._server.consensus.verify()
             if waiting is not None:
-                waiting.addCallbacks(lambda _: self._read(False), self._on_leadership_lost)
+                waiting.addCallbacks(lambda _: self._read(force=False), self._on_leadership_lost)
                 return
-        self._read_when_current(False)
+        self._read_when_current(force=False)
 
     def _on_leadership_lost(self, reason: Failure) -> None:
         """
@@ -228,7 +234,7 @@ class BlockingQuery:
     def _read_when_current(self, force: bool) -> None:
         """
         Repeat the read. A follower whose read must not be stale first waits until it has applied the leader's current
-        commit index (the read index).
+        commit index (the read index). A server that is stopping skips that wait, and reads the state that it has.
 
         @param force: respond even if the result is not new.
         """
@@ -255,7 +261,7 @@ class BlockingQuery:
         is_replaced = self._server.store.tables is not self._tables
         if is_current:
             self._read(force)
-        elif is_replaced and self._timer is not None:
+        elif is_replaced and self._timer is not None:  # after a restore, unless the query has ended
             if self._timer.active():
                 self._timer.cancel()
             self._timer = self._server.clock.callLater(RESTORE_SECONDS, self._on_timeout)
@@ -294,21 +300,21 @@ class BlockingQuery:
         try:
             authorizer = server.authorize(self._context, self._method.checks_token)
             result = self._views.read(self._method, self._request, authorizer)
-            if not isinstance(result, tuple):
+            if not isinstance(result, tuple):  # the Deferred of a long read
                 self._await_read(result, force)
             elif force or self._is_new(result):
                 self._respond(result)
             else:
                 self._start_watch()
         except TokenUnresolved as error:
-            # The token is being looked up. Read again when it is known.
+            # The token's permissions are being fetched from another server. error.known fires when they have arrived.
             error.known.addCallbacks(lambda _: self._read(force), self._fail)
         except Exception as error:  # even a bug's exception must not reach the write that has woken this query
             self._fail(error)
 
     def _await_read(self, reading: Deferred[ReadResult], force: bool) -> None:
         """
-        Wait for a long read that runs in steps, and watch for changes meanwhile.
+        Wait for a long read that runs in steps. The watch starts now, so that a write during the read is not missed.
 
         @param force: respond with its result even if that is not new.
         """
@@ -319,7 +325,10 @@ class BlockingQuery:
 
     def _on_result(self, result: ReadResult, force: bool) -> None:
         """
-        Handle the result of a read that ran in steps: respond if it is new, or read again if a write came meanwhile.
+        Handle the result of a long read, and respond if it is new. Otherwise read again if a write came during the
+        read, or else continue to wait: the watch is still registered.
+
+        @param force: respond even if the result is not new.
         """
         self._reading = None
         if self.done.called:
@@ -327,9 +336,9 @@ class BlockingQuery:
         if force or self._is_new(result):
             self._respond(result)
             return
-        self._limit_wait(result[0])
+        self._shorten_wait_after_restore(result[0])
         if self._watch is None:  # the watch has fired, so the data changed during the read
-            self._read_when_current(False)
+            self._read_when_current(force=False)
 
     def _is_new(self, result: ReadResult) -> bool:
         """
@@ -359,7 +368,7 @@ class BlockingQuery:
 
     def _finish(self) -> None:
         """End the wait and respond with the current value, even if it has not changed."""
-        self._read_when_current(True)
+        self._read_when_current(force=True)
 
     def _respond(self, result: ReadResult) -> None:
         """Stop waiting, and fire C{done} with the response for a result."""
@@ -377,7 +386,8 @@ class BlockingQuery:
 
     def _stop_waiting(self) -> None:
         """
-        Cancel the timeout and the watches of the token and the read index, and stop counting this query as waiting.
+        Cancel the timeout, and take this query out of the server's count of waiting queries. Unregister its callbacks
+        for a change of the token's permissions, and for a follower whose state is no longer kept current.
         """
         timer, self._timer = self._timer, None
         if timer is not None:  # only the first call has anything to do
@@ -394,11 +404,11 @@ class BlockingQuery:
             self._watch = None
 
     def _on_cancel(self, _: object) -> None:
-        """Release the query's watch and timeout, and cancel a read that is still running."""
+        """Clean up after C{done} was cancelled or the query given up: cancel the watch, the timeout and a long read."""
         self._cancel_watch()
         self._stop_waiting()
         if self._reading is not None:
-            self._reading.addErrback(lambda _: None)  # its result is not needed any more
+            self._reading.addErrback(lambda _: None)  # discard the CancelledError
             self._reading.cancel()
 
 
@@ -422,6 +432,8 @@ class AgentQuery(Generic[R]):
         """
         Start the timeout, and watch for changes.
 
+        @param server: the agent's clock, and whether it is stopping. This may be a client agent.
+        @param seconds: the timeout. When it expires, the check for a change runs with C{force}, and so always responds.
         @param watch: registers a callback for each change, and returns a function that unregisters it.
         @param read: returns the current response.
         @param is_new: returns whether a response ends the wait.
@@ -434,7 +446,11 @@ class AgentQuery(Generic[R]):
         self._timer: IDelayedCall | None = server.clock.callLater(seconds, self._check_for_change, True)
 
     def _check_for_change(self, force: bool = False) -> None:
-        """Read the current response, and fire C{done} with it if it is new, the agent stops, or C{force} is set."""
+        """
+        Read the current response, and fire C{done} with it if it is new or the agent stops.
+
+        @param force: the time is up, so fire C{done} in any case.
+        """
         if self.done.called:
             return
         try:

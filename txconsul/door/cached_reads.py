@@ -77,7 +77,7 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
         names = self._names[verb, resource]
         if isinstance(name, bytes):
             name = name.decode("utf-8", "surrogateescape")
-        if name in names:
+        if name in names:  # allowed and recorded earlier in this read
             return True
         if not self.token.may(verb, resource, name):
             self.is_limited = True
@@ -92,8 +92,8 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
 
     def require_key_list(self, prefix: bytes) -> None:
         """
-        Record the permission to list the KV keys under a prefix. If the token lacks it, the token's authorizer raises
-        an error, but only if the setting C{acl.enable_key_list_policy} is on.
+        Check and record the permission to list the KV keys under a prefix. If the token lacks it, the token's
+        authorizer decides whether that is an error: it raises one only if C{acl.enable_key_list_policy} is set.
         """
         if not self.may("list", "key", prefix):
             self.token.require_key_list(prefix)
@@ -118,9 +118,11 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
 
     def for_imported(self) -> Authorizer:
         """
-        Raise C{TypeError}. Other authorizers return one for the services that are imported from another cluster, but
-        its checks would not be recorded. A cached read of such services must be declared with C{of_peer}, so that
-        L{Views.read} makes this call before the recording begins.
+        Raise C{TypeError}, because a cached read must not call this method.
+
+        In other classes, it returns a second authorizer, for the services that are imported from a cluster peer. The
+        checks of that authorizer would not be recorded. So a cached read of such services must be declared with
+        C{of_peer}: L{Views.read} then switches to the second authorizer before the recording begins.
         """
         raise TypeError("a cached read of imported services is declared with of_peer")
 
@@ -129,7 +131,8 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
         Return the permissions that the read has used, which another token needs to share its view.
 
         Each is C{(verb, type of resource, names)}. The names are a tuple, or one string: a prefix that stands for all
-        names that begin with it. More than L{_NAMES_MAX} names are replaced by their common prefix.
+        names that begin with it, so C{""} means every name. More than L{_NAMES_MAX} names are replaced by their common
+        prefix. That demands more of a token than the read has used, but takes one check instead of many.
         """
         if not (self._names or self._whole_types):
             return ()
@@ -176,24 +179,29 @@ class Views:
     a token must have to use it. Tokens that may read only a part use a I{filtered} view, one for each set of rules.
 
     A I{long read} is a generator, which runs in time slices over several reactor turns. Until it ends, its view has no
-    value, and C{view.waiters} holds the Deferreds of the requests that wait for it. Otherwise C{view.waiters} is None.
+    value, C{view.reading} is the read's Deferred, and C{view.waiters} holds the Deferreds of the requests that wait for
+    it. Otherwise both are None. An argument C{run_steps} is the function that runs a long read, or None for C{slices}.
 
+    A read returns C{(index, value, view, hidden)}. The view is None if the read is not cached. C{hidden} is true if the
+    response must say that ACLs have left out rows.
+
+    @param store: the server's replicated state.
     @param slices: runs long reads.
     @param budget: the memory limit that this cache shares with the agent's other caches.
-    @ivar _views: the cache, by a key of method, request and permissions.
-    @ivar _watches: a watch for each view, which drops it after a write to its data.
-    @ivar _generation: the object to which all views in the cache refer. Replacing it marks them all as outdated at
-        once.
+    @ivar _views: the cache, by a key of method, request and permissions. Its C{hits} is a counter for the metrics.
+    @ivar _watches: a watch for each view (C{view.wait}), which drops the view after a write to its data.
+    @ivar _generation: the C{generation} of all views in the cache. Other holders of a view, such as the DNS cache, test
+        C{view.generation.is_current}. So clearing that one flag marks all views as outdated at once.
     """
 
     def __init__(self, store: Store, slices: TimeSlicer, budget: Budget) -> None:
+        """Start with an empty cache, and register with the store, which then calls L{invalidate} after each write."""
         self._store = store
         self._slices = slices
         self._views: SizedCache[Hashable, View] = SizedCache("views", budget, on_evicted=self._mark_outdated)
         self._watches = Watches()
         self._generation = Generation()
         self._count_growth = self._on_growth  # bound once, so that the views share one method object
-        # The store calls invalidate after each write.
         store.caches.append(self)
 
     def __len__(self) -> int:
@@ -206,29 +214,30 @@ class Views:
         Return the result of a read: from a view if the method's results are cached, and otherwise by running the
         method.
 
-        @param run_steps: runs a long read; by default, in time slices.
-        @return: C{(index, value, view or None, whether ACLs have hidden something)}, or a Deferred of that for a long
+        @param method: the read's declaration. Its C{function} returns C{(index, value)}, or is a generator of a long
             read.
+        @return: C{(index, value, view, hidden)}, or a Deferred of that for a long read.
         """
         store = self._store
         # The request asks for services that are imported from another cluster (a peer), which have their own store.
         if method.of_peer and request.peer_name:
             store, authorizer = method.source(store, request), authorizer.for_imported()
-        # The method's view_index function decides about caching. It returns the result's current index to cache it for
-        # all tokens, the negated index to cache it only for tokens that may not read the whole catalog, or else 0.
+        # The method's view_index function returns the result's current index, or 0 if the result is not to be cached.
+        # It negates the index if a view is worthwhile only for tokens that may not read the whole catalog.
         if method.view_index is not None and (index := method.view_index(store, request)):
             if index > 0:
                 return self._read_shared(method, without_options(request), authorizer, index, run_steps)
             if not authorizer.reads_catalog:
                 return self._read_filtered(method, without_options(request), authorizer, run_steps)
         if not authorizer.reads_all:
-            # This copy notes whether rows are left out of this one response.
+            # The method may leave out rows, and then sets the authorizer's flag "filtered". So it gets its own copy.
             authorizer = authorizer.for_response()
         outcome = method.function(store, request, authorizer)
         if type(outcome) is GeneratorType:
             outcome = (run_steps or self._slices.result)(outcome)
             if type(outcome) is Deferred:
                 return outcome.addCallback(lambda result: (*result, None, authorizer.hidden))
+        # This is authorizer.hidden, written out. A response to the anonymous token never reports filtered rows.
         return outcome[0], outcome[1], None, authorizer.filtered and authorizer.reports_filtered
 
     def _read_shared(
@@ -252,7 +261,7 @@ class Views:
         view_key = (method.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
         view = self._views.get(view_key)
         if view is None:
-            # If this token's rules have a filtered view, a new read would only be denied the same rows again.
+            # A filtered view for this token's rules shows that they hide rows, so its read cannot create a shared view.
             if decision is not None and self._views.get(_filtered_key(method, request, authorizer)):
                 return self._read_filtered(method, request, authorizer, run_steps)
             reader = authorizer
@@ -261,19 +270,23 @@ class Views:
                     default=authorizer.default, reads_catalog=authorizer.reads_catalog, token=authorizer
                 )
             view = self._create_view(view_key, method, request, reader, run_steps)
-            # The token needs no further check if its own read has finished already, or if something was denied to it.
-            # In that case _create_view has made a filtered view, which has another key.
+            # The token may use the new view unchecked in two cases: its own read has finished already, or something was
+            # denied to it, so that _create_view has made the view a filtered one, with another key.
             if view.waiters is None or view.key is not view_key:
                 return _result_of(view, view.index, authorizer)
         else:
             self._views.hits += 1
         if view.waiters is None:
             if decision is None or not view.needs or _grants(decision, view.needs):
-                return index, view.value, view, False
+                return index, view.value, view, False  # a shared view hides no rows
             return self._read_filtered(method, request, authorizer, run_steps)
 
         def on_read(view: View | None) -> ReadResult | Deferred[ReadResult]:
-            """Use the finished view if this token may read all of it, and otherwise read with its own permissions."""
+            """
+            Use the finished view if this token may read all of it, and otherwise read with the token's own permissions.
+
+            @param view: None if the shared read has failed.
+            """
             if view is not None and (decision is None or _grants(decision, view.needs)):
                 return view.index, view.value, view, False
             # Many waiting requests may get here in one turn, so their reads are queued instead of starting at once.
@@ -300,12 +313,13 @@ class Views:
         view_key = _filtered_key(method, request, authorizer)
         view = self._views.get(view_key)
         if view is None:
+            # for_response returns a copy, in which the read notes whether it has left out rows.
             view = self._create_view(view_key, method, request, authorizer.for_response(), run_steps)
             index = view.index
         else:
             self._views.hits += 1
-            # Report the result's current index, which can be above the view's. view_index computes it from the store
-            # that the method reads (source). Its sign only says for which tokens the result is cached.
+            # Some writes raise the index without changing the result, so the view's own index may be too low. The
+            # method's view_index returns the current one, negated if the result is cached only for some tokens.
             index = abs(method.view_index(method.source(self._store, request), request))
         return _result_of(view, index, authorizer)
 
@@ -323,8 +337,10 @@ class Views:
         The view's watch is registered before a long read has ended. So a write during that read removes the view from
         the cache, and later requests do not get its outdated result.
 
-        @param view_key: the key for the cache. If a L{_RecordingAuthorizer} denies something in the read's first time
-            slice, the result is incomplete, and is cached as the filtered view for that token's rules instead.
+        @param view_key: the key for the cache.
+        @param authorizer: for a shared view, a L{_RecordingAuthorizer}, unless everything is allowed. It asks its
+            C{token}, and sets C{is_limited} after a denial. If that happens in the read's first time slice, the result
+            is incomplete, and is cached as the filtered view for that token's rules instead of under C{view_key}.
         """
         keys = method.watch_keys(self._store, request)
         if method.order_keys is not None:
@@ -345,7 +361,8 @@ class Views:
         view.key, view.size = view_key, VIEW_BYTES + 2 * len(request_bytes(request))
         if type(result) is not Deferred:
             self._finish_view(result, view, authorizer)
-        # A crowded cache takes few empty results, so that requests for invented names cannot fill it.
+        # A cache with many entries accepts only a few of the empty results, so that requests for names that do not
+        # exist cannot fill it.
         is_wanted = type(result) is Deferred or view.value or self._views.takes_empty()
         if is_wanted and self._views.put(view_key, view, view.size):
             view.generation = self._generation
@@ -360,6 +377,9 @@ class Views:
     def _finish_view(self, result: tuple[int, Sized], view: View, authorizer: Authorizer) -> None:
         """
         Store the result of a read in its view, count its size, and pass the view to the requests that wait for it.
+
+        @param authorizer: the one that the read has used. It knows whether rows were left out (C{filtered}). If it has
+            recorded the read's permissions and denied none, they become the C{needs} of the shared view.
         """
         view.index, view.value = result
         view.filtered = authorizer.filtered
@@ -373,7 +393,7 @@ class Views:
 
     def _on_read_failed(self, failure: Failure, view: View, view_key: Hashable) -> None:
         """Drop the view of a long read that has failed, and pass the failure to the requests that wait for it."""
-        if self._views.get(view_key) is view:
+        if self._views.get(view_key) is view:  # it may have been dropped, and a newer view may have its key
             self._drop(view_key)
         waiting, view.waiters, view.reading = view.waiters, None, None
         for waiter in waiting or ():
@@ -381,7 +401,10 @@ class Views:
                 waiter.errback(failure)
 
     def _on_growth(self, view: View, size: int) -> None:
-        """Add C{size} bytes to a view's size, and to the cache's if the view is still in it."""
+        """
+        Count C{size} more bytes for a view that has got its rows, or a new rendering such as JSON. They count for the
+        cache too if the view is still in it.
+        """
         view.size += size
         if view.generation is self._generation:
             self._views.grow(view.key, size)
@@ -401,14 +424,14 @@ class Views:
 
     def invalidate(self, touched: set[Key] | None) -> list[Iterator[None]]:
         """
-        Drop the views that depend on the watch keys that a write has touched. If C{touched} is None, or too many views
-        are affected, drop all views.
+        Drop the views that depend on the watch keys that a write has touched. If there are too many, drop all views.
 
-        @return: generators that free the dropped views later, in steps; see L{txconsul.state.store.DerivedCache}.
+        @param touched: None if a snapshot has replaced the whole state, which also drops all views.
+        @return: if all views were dropped, a generator that frees them. The store has it run later, in time slices.
         """
         if touched is not None:
-            # Each woken watch drops its view. Run at most _DROP_STEPS_MAX steps of that now. If they are not enough,
-            # drop the whole cache instead, which takes constant time.
+            # Each woken watch drops its view. wake_in_steps wakes the first few, and returns a generator for the rest,
+            # or None. If that does not end within _DROP_STEPS_MAX steps, drop the whole cache, in constant time.
             rest = self._watches.wake_in_steps(touched)
             if rest is None or len([*islice(rest, _DROP_STEPS_MAX)]) < _DROP_STEPS_MAX:
                 return []
@@ -428,8 +451,10 @@ def _filtered_key(method: Read, request: ReadRequest, authorizer: Authorizer) ->
 
 def _wait_for(view: View) -> Deferred[View]:
     """
-    Return a Deferred that fires with the view when its long read is done. The read is cancelled when the last request
-    that waits for it is cancelled.
+    Return a Deferred that fires with the view when its read, which runs over several turns, is done.
+
+    The Deferred is added to C{view.waiters}, a dict that serves as an ordered set, and is None after the read. When the
+    last waiter is cancelled, so is the read's own Deferred, C{view.reading}.
     """
 
     def cancel(cancelled: Deferred[View]) -> None:
@@ -454,13 +479,17 @@ def _result_of(view: View, index: int, authorizer: Authorizer) -> ReadResult | D
     """
     # A response to the anonymous token never says that rows were left out.
     reports = authorizer.reports_filtered
-    if view.waiters is None:
+    if view.waiters is None:  # the read has ended
         return index, view.value, view, view.filtered and reports
     return _wait_for(view).addCallback(lambda view: (view.index, view.value, view, view.filtered and reports))
 
 
 def _free_in_steps(views: Iterable[View], watches: Watches) -> Steps[None]:
-    """Cancel the watches of dropped views, and yield after every hundred so that other work can run."""
+    """
+    Free the views of a cache that was dropped as a whole, and yield after every hundred so that other work can run.
+
+    @param watches: the dropped cache's watches, from which the watch of each view (C{view.wait}) is removed.
+    """
     for number, view in enumerate(views, 1):
         if view.wait is not None:
             watches.cancel(view.wait)
@@ -475,7 +504,7 @@ def without_options(request: ReadRequest) -> ReadRequest:
     options do not change the result.
     """
     options = request.options
-    if options is DEFAULT:
+    if options is DEFAULT:  # the one object that stands for no options
         return request
     return msgspec.structs.replace(request, options=QueryOptions(filter=options.filter) if options.filter else DEFAULT)
 

@@ -82,6 +82,7 @@ class Door:
     @ivar asked: the number of calls of each method.
     @ivar on_long_pause: called when a failed request begins to wait more than L{LONG_PAUSE_SECONDS} for its retry.
         L{leader_changed} ends that wait.
+    @ivar _timers: the metric for the duration of a call, by the name of each method that has one.
     @ivar _server: the same object as C{context}, with the state and Raft. Only a server has this attribute.
     @ivar _waiting: a Deferred for each request that is I{held}: it waits for a leader, or for its next attempt.
     @ivar _watches: the callbacks that wait for changes of the state. A I{watch key} names the data that one waits for.
@@ -94,7 +95,7 @@ class Door:
         Set up forwarding and metrics. In a server, also set up the parts that read and write the replicated state.
         """
         self.context = context
-        self._methods = methods = dict(methods)
+        self._methods = methods = dict(methods)  # a copy, since the loop at the end replaces entries
         self._waiting: list[Deferred[None]] = []
         self.on_long_pause: Callable[[], object] = lambda: None
         self.counts = RequestMetrics(context.metrics, methods)
@@ -102,16 +103,16 @@ class Door:
         self._queries = self.counts.queries
         self._timers = self.counts.timers
         self._seconds = context.clock.seconds
-        #: The long work of forwarded calls does not wait behind that of this agent's own clients.
+        #: Runs the long work of calls from other agents, so that it does not wait behind this agent's own clients.
         self._forwarded_slices = TimeSlicer(context.clock)
         self._forwarding = Forwarding(context, self._hold)
         self._follower_reads: FollowerReads | None = None
-        self._watches = Watches()
+        self._watches = Watches()  # a server uses those of its state instead
         if (server := as_server(context)) is not None:
+            # Imported here, because a client agent forwards all reads and writes of the state, and needs neither class.
             from txconsul.door.follower_reads import FollowerReads
             from txconsul.door.writes import Writes
 
-            #: For reads and writes of the state. A client agent forwards them all, and does not load their code.
             self._server = server
             self._watches = server.store.watches
             self.views = Views(server.store, server.slices, server.budget)
@@ -140,7 +141,8 @@ class Door:
             raise UnknownMethod(method)
         self.asked[method] += 1
         # The term is passed on in a Retry. Its deadline is 0, so that such a write never waits for a new leader.
-        return self._route(declared, request, context, None if term is None else Retry(0.0, 0.0, term=term))
+        retry = None if term is None else Retry(until=0.0, hold_timeout=0.0, term=term)
+        return self._route(declared, request, context, retry)
 
     def watch(
         self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
@@ -152,7 +154,8 @@ class Door:
         @param callback: called in the turn of the change. It must not raise.
         @param token: the ACL token of the reads. It is not used, since any change of the ACLs in this server's state
             triggers the callback. If the token is not stored in that state, use L{watch_token} too.
-        @return: a function that cancels the watch, or None if one of the reads cannot be watched on this agent.
+        @return: a function that cancels the watch, or None if one of the reads cannot be watched. A L{Read} can be
+            watched only in a server, and a L{ServerMethod} only if its optional C{watch} function returns watch keys.
         """
         keys: list[Key] = []
         server = as_server(self.context)
@@ -201,6 +204,7 @@ class Door:
         self.context.load.stop()
         # Wake the held requests. Now that closing is set, they fail instead of waiting again.
         self.leader_changed()
+        # Wake the blocking queries, which respond when they see that closing is set.
         self._watches.wake_all()
         self.token_watches.close()
         server = as_server(self.context)
@@ -220,7 +224,7 @@ class Door:
 
         @return: the response, or a Deferred of it.
         """
-        # A write of the leader's background work fails here if that leadership has ended.
+        # Only a write of the leader's background work has a term. check raises if that period of leadership has ended.
         if retry is not None and retry.term is not None:
             retry.term.check()
         if method.redirect is not None and self.context.status.is_server:
@@ -242,7 +246,7 @@ class Door:
             if self.context.status.is_server:
                 # This raises while the servers disagree on which datacenter is the primary.
                 self._server.check_shared_write()
-            primary = self.context.primary
+            primary = self.context.primary  # empty, which means the local datacenter, in the primary and in clients
             if primary and request.datacenter != primary and type(context) is Relayed:
                 context = not_relayed(context, context.token)  # the received bytes name the old datacenter
             request = replace(request, datacenter=primary)
@@ -261,7 +265,7 @@ class Door:
                 if method.needs_lease and not self._server.consensus.has_lease():
                     return self._read(method, replace(request, options=QueryOptions()), context, retry)
                 return self._run_timed(method, request, self.context.authorize(context, method.checks_token))
-            except _NOT_YET:
+            except _NOT_YET:  # the token's permissions, or a write that the request needs, have not arrived yet
                 return self._retry_when_ready(Failure(), method, request, context, retry)
         # A follower can serve a read in place of the leader if the method needs only the replicated state.
         if self._follower_reads is not None and where is NextHop.LEADER and method.reads_state:
@@ -286,7 +290,8 @@ class Door:
         self, method: AnyMethod, request: Record, context: Context, retry: Retry | None, failure: Failure | None = None
     ) -> object:
         """
-        Keep a request waiting until the leader changes, and then route it again. It fails at the deadline of C{retry}.
+        Keep a request waiting until the leader changes, and then route it again. It fails at C{retry.until}, which for
+        a new request is C{hold_timeout} seconds from now.
 
         A request from another agent fails at once if this server is unable to serve it soon, so that the agent can try
         another server.
@@ -294,16 +299,16 @@ class Door:
         @param failure: why the previous attempt failed, if there was one. The request is then also retried after a
             pause.
         """
-        server, clock = self.context, self.context.clock
+        agent, clock = self.context, self.context.clock
         now = clock.seconds()
         if retry is None:
-            retry = Retry(now + server.hold_timeout, server.hold_timeout)
-        if server.closing:
+            retry = Retry(until=now + agent.hold_timeout, hold_timeout=agent.hold_timeout)
+        if agent.closing:
             raise NoLeader()
         # obstacle is a text that says why this server can neither lead nor apply the log, or is empty. A read replica
         # (which is never elected) and a server that still loads its state cannot serve the request soon either.
         obstacle = self._obstacle()
-        if isinstance(context, FromAgent) and (obstacle or server.status.is_replica or self._is_starting()):
+        if isinstance(context, FromAgent) and (obstacle or agent.status.is_replica or self._is_starting()):
             raise self._no_leader_error()  # another server may be able to respond
         if now >= retry.until:
             # Raise the last attempt's error. But if that is NoLeader, prefer a NoLeader that names the obstacle.
@@ -317,7 +322,7 @@ class Door:
             # Both the deadline and the client can cancel wakeup. If it was the client, the timer is still active.
             timer = clock.callLater(pause, wakeup.cancel)
         else:
-            pause = min(pause, retry.pause(server.rng))
+            pause = min(pause, retry.pause(agent.rng))
             timer = clock.callLater(pause, self._end_retry_pause, wakeup)
             if pause > LONG_PAUSE_SECONDS:
                 self.on_long_pause()
@@ -330,12 +335,12 @@ class Door:
 
         def on_cancel(reason: Failure) -> object:
             """
-            Fail the held request: with the cancellation if the client has cancelled, or with L{NoLeader} at the
-            deadline.
+            Fail a held request whose Deferred was cancelled. If the timer has done that at the deadline, the error is
+            L{NoLeader}. If the timer is still active, the client has cancelled, and the cancellation is passed on.
             """
             if timer.active():
                 timer.cancel()
-                return reason  # the client cancelled the request
+                return reason
             raise self._no_leader_error()
 
         return wakeup.addCallbacks(on_wake, on_cancel)
@@ -347,8 +352,8 @@ class Door:
 
     def _obstacle(self) -> str:
         """
-        Return why this server can neither lead nor apply log entries. The text is empty if it can, and in a client
-        agent.
+        Return a text that says why this server can neither lead nor apply log entries, such as a full disk. The text is
+        empty if there is no such obstacle, and in a client agent.
         """
         server = as_server(self.context)
         return "" if server is None else server.consensus.obstacle
@@ -369,10 +374,13 @@ class Door:
         """
         Run a read as soon as this server's state is as fresh as the request's consistency mode demands.
 
-        For a consistent read, and for a default read when the state may not be the newest, the server first verifies
-        with a majority that it still leads. If it does not, the request is held and routed again.
+        For a consistent read, the server first verifies with a majority that it still leads, and applies what is
+        committed. It does so for a default read too, if its lease has expired or its state lags behind the log. If it
+        no longer leads, the request is held and routed again.
+
+        @raise NotCaughtUp: this server's state has not been current since its start. The caller holds the request.
         """
-        if not self.context.status.caught_up:  # since its start, this server's state has not been current yet
+        if not self.context.status.caught_up:
             raise NotCaughtUp()
         options = request.options
         consensus = self._server.consensus
@@ -386,7 +394,9 @@ class Door:
                 waiting.addCallback(self._record_duration, self.counts.consistent_reads, started)
                 waiting.addTimeout(self._server.hold_timeout, self._server.clock, _on_verify_timeout)
                 arguments = (method, request, context, retry)
-                return waiting.addCallbacks(self._read_after_verify, self._on_verify_failed, arguments, {}, arguments)
+                return waiting.addCallbacks(
+                    self._read_after_verify, self._on_verify_failed, callbackArgs=arguments, errbackArgs=arguments
+                )
         return self._evaluate(method, request, context)
 
     def _read_after_verify(
@@ -426,17 +436,17 @@ class Door:
                 return self._run_timed(method, request, authorizer)
             method = method.as_read(server)
         # Long reads of other agents have their own time slices, so that they do not wait behind local clients.
-        work = self._forwarded_slices.result if type(context) is Relayed else None
-        outcome: Any = self.views.read(method, request, authorizer, work)
+        run_steps = self._forwarded_slices.result if type(context) is Relayed else None
+        outcome: Any = self.views.read(method, request, authorizer, run_steps)
         # A Deferred means a long read that is still running.
         if type(outcome) is Deferred:
             outcome.addCallback(self._count_query, method, request)
             # The result's index is not known yet, so the blocking query waits for the result and compares the index.
             if request.options.min_query_index > 0 and not server.closing:
                 return self._block(method, request, context, outcome, indexes)
-            slices = server.slices if work is None else self._forwarded_slices
+            slices = server.slices if run_steps is None else self._forwarded_slices
             if refuses_long_read(server, method, request, context, authorizer, slices):
-                outcome.addErrback(lambda _: None).cancel()
+                outcome.addErrback(lambda _: None).cancel()  # stop the read, and discard the CancelledError
                 raise RetryElsewhere()
             return outcome.addCallback(lambda result: server.read_response(*result))
         index, value, view, hidden = outcome
@@ -463,8 +473,10 @@ class Door:
         @param indexes: set if a follower serves the query, and must wait for the leader's read index before each read.
         """
         query = BlockingQuery(self._server, self.views, self.token_watches, method, request, context, present, indexes)
-        # With indexes, the caller is FollowerReads, which itself forwards a query that was given up (Unfinished).
+        # A query that cannot continue here fires with Unfinished instead of a response. At a follower (with indexes),
+        # FollowerReads gets that result, and forwards the query itself.
         if indexes is None and request.options.require_consistent:
+            # Route the method as it was declared: this one may be a ServerMethod that was wrapped as a Read.
             return query.done.addCallback(self._route_unfinished, self._methods[method.name], context)
         return query.done
 
@@ -474,14 +486,18 @@ class Door:
 
     def _read_state(self, method: str, request: Any, authorizer: Authorizer) -> ReadResult | Deferred[ReadResult]:
         """
-        Run a read of this server's state by its method's name, without routing or blocking, and return the result.
+        Run a read of this server's state by its method's name, without routing or blocking, and return the result. A
+        method calls this as C{server.read_state} to use another method's result, and its cache.
         """
         declared = self._methods[method]
         assert isinstance(declared, Read)
         return self.views.read(declared, request, authorizer)
 
     def _count_query(self, result: ReadResult, method: Read, request: Any) -> ReadResult:
-        """Count a finished read in the metrics by service, if its method asks for that, and return C{result}."""
+        """
+        Count a finished read in the metrics of the service that it asks for, and return C{result} unchanged. Only reads
+        of the catalog and of health have such metrics, and their C{counted_as} says which of the two they are.
+        """
         if method.counted_as:
             self._queries[method.counted_as].count(request, result[1])
         return result
@@ -504,5 +520,5 @@ class Door:
 
 
 def _on_verify_timeout(result: object, seconds: float) -> None:
-    """Fail a consistent read because leadership was not verified in time."""
+    """Fail a consistent or default read because the leadership was not verified in time."""
     raise NotReadyForConsistentReads()

@@ -72,6 +72,7 @@ class RateLimit(typing.Protocol):
 
         @param accessor: the token's accessor ID; empty if the token is invalid, and None if it is unknown.
         @param importance: 0 for an ordinary request. One with a higher number may use more of the reserve.
+        @param context: the caller's token, and where the request comes from. Limits for client addresses need it.
         @return: the name of the limit that the request exceeds; empty for none.
         """
 
@@ -86,8 +87,8 @@ class ExemptRequests(typing.Protocol):
         """
         Return whether a request may pass although it exceeds a limit.
 
-        If C{may_wait} is set and the token must be looked up first, return a Deferred. Call this again when it has
-        fired.
+        The answer can depend on the permissions of the request's token. If these must first be fetched from a server,
+        and C{may_wait} is set, return a Deferred of that lookup. The caller asks again when it has fired.
         """
 
 
@@ -97,10 +98,16 @@ class ClientRateLimit:
     enforced = True
 
     def __init__(self, methods: Mapping[str, AnyMethod], seconds: Callable[[], float], metrics: Metrics) -> None:
+        """
+        Start without a limit. L{change} sets one.
+
+        @param methods: the declarations of all methods, by name. Those with the rule C{AGENT} call no server.
+        @param seconds: returns the current time.
+        """
         self._agent_methods = frozenset(name for name, method in methods.items() if method.rule is Rule.AGENT)
         self._seconds = seconds
-        self._exceeded = metrics.counter("client.rpc.exceeded")
-        self._rate = SharedRate(math.inf, 0.0, 0.0, 0.0)
+        self._exceeded_metric = metrics.counter("client.rpc.exceeded")
+        self._rate = SharedRate(rate=math.inf, burst=0.0, reserve=0.0, now=0.0)
 
     @property
     def on(self) -> bool:
@@ -118,7 +125,7 @@ class ClientRateLimit:
         @param burst: how many requests one client may send at once. The reserve is added to this number instead of
             being taken from it, since the burst may be as small as 1.
         """
-        reserve = min(max(burst / 5, 2.0), burst)
+        reserve = min(max(burst / 5, 2.0), burst)  # a fifth of the burst, but at least 2 if the burst is that large
         changed = SharedRate(rate or math.inf, burst + reserve, reserve, self._seconds())
         if changed.limits != self._rate.limits:
             self._rate = changed
@@ -132,10 +139,11 @@ class ClientRateLimit:
         """
         if method in self._agent_methods and accessor is not None:
             return ""
+        # refusal counts the request and returns "" if it fits into the rate. Otherwise it returns a non-empty string.
         return self._rate.refusal(accessor or ANONYMOUS, importance, self._seconds()) and "rpc_rate"
 
     def error(self, method: str, limit: str) -> TxconsulError:
-        self._exceeded.add()
+        self._exceeded_metric.add()
         return TooManyRequests("RPC rate limit exceeded")
 
 
@@ -156,13 +164,19 @@ class ServerRateLimits:
         seconds: Callable[[], float],
         metrics: Metrics,
     ) -> None:
-        """Start with the limits disabled. L{change} sets them."""
+        """
+        Start with the limits disabled. L{change} sets them.
+
+        @param methods: the declarations of all methods, by name.
+        @param is_leader: returns whether this server leads, which decides the error for a refused write.
+        @param seconds: returns the current time.
+        """
         self.kinds = kinds_of(methods)
         self.refused_at = -math.inf
         self._excluded: frozenset[str] = frozenset()
         self._is_leader = is_leader
         self._seconds = seconds
-        self._exceeded = metrics.counters("rpc.rate_limit.exceeded", "limit_type", "op", "mode", expire=False)
+        self._exceeded_metric = metrics.counters("rpc.rate_limit.exceeded", "limit_type", "op", "mode", expire=False)
         self._mode = "disabled"
         self._rates: dict[str, SharedRate] = {}
 
@@ -199,9 +213,9 @@ class ServerRateLimits:
         @param excluded: the methods that are not counted.
         """
         self._mode, self._excluded = mode, excluded
-        for kind, rate, each in ((READ, read_rate, token_read_rate), (WRITE, write_rate, token_write_rate)):
+        for kind, rate, token_rate in ((READ, read_rate, token_read_rate), (WRITE, write_rate, token_write_rate)):
             burst = rate * BURST_SECONDS
-            changed = SharedRate(rate, burst, reserve_of(burst), self._seconds(), each)
+            changed = SharedRate(rate, burst, reserve_of(burst), self._seconds(), token_rate)
             if kind not in self._rates or self._rates[kind].limits != changed.limits:
                 self._rates[kind] = changed
 
@@ -214,6 +228,7 @@ class ServerRateLimits:
         kind = self.kinds.get(method)
         if kind is None or method in self._excluded:
             return ""
+        # "global" or "token" if the request is above that limit. Otherwise it is counted, and the scope is empty.
         scope = self._rates[kind].refusal(accessor or ANONYMOUS, importance, self._seconds())
         return scope and f"{scope}/{kind}"
 
@@ -227,9 +242,11 @@ class ServerRateLimits:
         Count an exceeded limit in the metrics, and return the error for the client. Only the leader can write, so a
         write that the leader refuses must be retried later. Other requests may be retried at another server.
 
-        @param mode: the metric's label. The limits for client addresses call this too, and have a mode of their own.
+        @param mode: C{permissive} or C{enforcing}, as a label for the metric. It is an argument because the limits for
+            client addresses, which have modes of their own, also call this method.
+        @param limit: the name of the exceeded limit, such as C{global/read}.
         """
-        self._exceeded.add(limit, method, mode)
+        self._exceeded_metric.add(limit, method, mode)
         return RetryLater() if self.kinds[method] is WRITE and self._is_leader() else RetryElsewhere()
 
 
@@ -260,7 +277,11 @@ class LimitedRequests:
     def report(self, accessor: str, limit: str, enforced: bool, method: str, context: Context) -> None:
         """
         Add a request that has exceeded a limit to all C{counters}, and log it. If the log is throttled, C{warn} returns
-        false, and a metric counts the dropped line instead.
+        false, and a metric counts the dropped line instead. A counter with L{COUNTED_MAX} keys takes no new ones.
+
+        @param limit: the name of the exceeded limit, such as C{global/read}.
+        @param enforced: whether that limit refuses requests, instead of only reporting them.
+        @param context: says where the request comes from. A L{FromAddress} has the address of an HTTP or gRPC client.
         """
         key = (accessor, limit)
         for counter in self.counters.values():
@@ -295,8 +316,8 @@ class TokenLookups:
 
     def look_up(self, token: str) -> Deferred[None] | None:
         """
-        Schedule the lookup of a token. Return a Deferred that fires after it, whatever its result, or None if too many
-        lookups are waiting already.
+        Schedule the lookup of a token, and return a Deferred that fires with None after it, even if the token proves
+        invalid. Return None instead if too many lookups are waiting already, or the agent stops.
         """
         clock = self._agent.clock
         now = clock.seconds()
@@ -304,13 +325,15 @@ class TokenLookups:
         if wait > LOOKUP_WAIT_SECONDS or self._agent.closing:
             return None
         self._next_at = now + wait + 1 / LOOKUPS_PER_SECOND
-        turn: Deferred[None] = deferLater(clock, wait)
-        return turn.addCallback(lambda _: self._resolve(token)).addErrback(ignore_refusal)
+        delay: Deferred[None] = deferLater(clock, wait)
+        return delay.addCallback(lambda _: self._resolve(token)).addErrback(ignore_refusal)
 
     def _resolve(self, token: str) -> Deferred[None]:
         """
-        Start the lookup of a token, and return a Deferred that fires when it has ended. Asking for the authorizer
-        starts it, and the agent caches the result.
+        Start the lookup of a token, and return a Deferred that fires when it has ended.
+
+        Asking the agent for the token's permissions is enough. If they are not in its cache, it requests them from a
+        server, and raises L{TokenUnresolved}, whose C{known} is the Deferred of that request.
         """
         try:
             self._agent.authorizer(token)
@@ -341,6 +364,12 @@ class RateLimiter:
     def __init__(
         self, door: Door, limits: Iterable[RateLimit], limited: LimitedRequests, lookups: TokenLookups
     ) -> None:
+        """
+        Wrap a door. The final call of L{update} creates the attributes C{call} and C{_on}.
+
+        @param limited: reports the requests that exceed a limit, in the log and to C{txconsul top}.
+        @param lookups: asks a server about the unknown tokens of refused requests, so that valid ones get their share.
+        """
         self._door = door
         self._agent = door.context
         self.limits = tuple(limits)
@@ -364,22 +393,25 @@ class RateLimiter:
         """
         if self._on:
             accessor = accessor_of(self._agent, context.token)
-            if type(exceeded := self._count(method, None, context, accessor, False)) is tuple:
+            exceeded = self._count(method, request=None, context=context, accessor=accessor, may_wait=False)
+            if type(exceeded) is tuple:  # the limit that refuses the request, and its name
                 if accessor is None:
                     self._lookups.look_up(context.token)
                 raise self._report(*exceeded, method, context, accessor)
 
     def _call_within_limits(self, method: str, request: object, context: Context, may_wait: bool = True) -> object:
         """
-        Call the door, unless the request exceeds an enforced limit. The agent's own calls are not limited.
+        Call the door, unless the request exceeds an enforced limit. Calls with the context L{ITSELF}, such as those of
+        the leader's background work, are not limited.
 
         A request with an unknown token counts as anonymous at first. If that share is used up, the request waits once
-        for the token's lookup, and is counted again.
+        for the token's lookup, and is counted again. If the queue of lookups is full, it is refused at once.
 
         @param may_wait: False for that second attempt.
         """
         if context is not ITSELF:
             accessor = accessor_of(self._agent, context.token)
+            # _count returns None if the request may pass, and otherwise (limit, name) or a Deferred.
             if (exceeded := self._count(method, request, context, accessor, may_wait)) is not None:
                 if isinstance(exceeded, Deferred):  # the request may prove exempt once its token is looked up
                     lookup = exceeded
@@ -387,7 +419,7 @@ class RateLimiter:
                     lookup = queued
                 else:
                     raise self._report(*exceeded, method, context, accessor)
-                return lookup.addCallback(lambda _: self._call_within_limits(method, request, context, False))
+                return lookup.addCallback(lambda _: self._call_within_limits(method, request, context, may_wait=False))
         return self._door.call(method, request, context)
 
     def _count(
@@ -401,7 +433,7 @@ class RateLimiter:
         @return: None if the request may pass; C{(limit, name)} for the limit that refuses it; or a Deferred of the
             token's lookup, after which the request may turn out to be exempt.
         """
-        # Only a request with an accessor ID can count as important.
+        # A request with an invalid or unknown token is never important, whatever its method.
         importance = importance_of(self._agent, method, request, context) if accessor else ORDINARY
         for limit in self._on:
             if name := limit.exceeded(method, accessor, importance, context):
@@ -417,7 +449,11 @@ class RateLimiter:
     def _report(
         self, limit: RateLimit, name: str, method: str, context: Context, accessor: str | None
     ) -> TxconsulError:
-        """Log and count a request that exceeds a limit, and return the error for it."""
+        """
+        Report a request that exceeds a limit in the log, the metrics and C{txconsul top}, and return the error for it.
+
+        @param name: the name that the limit has returned for what was exceeded, such as C{token/read}.
+        """
         # A server records when each token was last used. A refused request never reaches the door, but is a use too.
         if accessor and self._agent.token_uses is not None:
             self._agent.token_uses.add(accessor, self._agent.clock.seconds())

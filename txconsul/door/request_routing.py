@@ -22,9 +22,9 @@ def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -
     @param rule: where the request's method may run. C{AGENT} means on the agent that is called, and C{SERVER} on any
         server. All other rules mean the leader, except that C{READ} also allows a follower if C{allow_stale} is set.
     @param datacenter: the datacenter that the request names; empty for the local one.
-    @param allow_stale: whether the client accepts a stale result, so that a follower that has caught up may serve a
-        read.
-    @param status: the role of this agent, and what it knows about the leader.
+    @param allow_stale: whether the client accepts a stale result.
+    @param status: the role of this agent, and what it knows about the leader. C{caught_up} says that this server's
+        state has been current at least once since its start. Until then it may be empty, and serves no stale read.
     """
     if rule is _AGENT:
         return _HERE

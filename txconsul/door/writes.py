@@ -34,6 +34,7 @@ class Writes:
     """
     Commits the writes of one door.
 
+    @param server: the server's state, its access to Raft (C{consensus}), and what it keeps as leader (C{leader}).
     @param timers: the metric for the duration of each method, by the method's name.
     @param forwarded_slices: runs the long work of calls from other agents in time slices.
     @param route: routes a request again from the start.
@@ -61,7 +62,8 @@ class Writes:
         """
         Resolve the caller's token, let the method prepare its command, and propose the command to Raft.
 
-        A method with much work is a generator, which runs in time slices over several reactor turns.
+        The function of a method with much work is a generator. It runs in time slices, and gives a Deferred of the
+        command if the first slice is not enough.
 
         @param context: the caller's token, and where the request comes from.
         @param retry: the deadline and state of earlier attempts; None for the first attempt.
@@ -82,8 +84,8 @@ class Writes:
 
     def slicer_for(self, context: Context) -> TimeSlicer:
         """
-        Return the L{TimeSlicer} for the long work of a call. Calls that other agents have forwarded use a separate one,
-        so that they do not wait behind this agent's own clients.
+        Return the L{TimeSlicer} for the long work of a call. Calls that other agents have forwarded (L{Relayed}) use a
+        separate one, so that they do not wait behind this agent's own clients.
         """
         return self._forwarded_slices if type(context) is Relayed else self.server.slices
 
@@ -142,8 +144,8 @@ class _Write(msgspec.Struct, eq=False):
             check_integers_and_times(prepared)
         data = encode_command(method.command, prepared)
         self.size = len(data) + bounds.WRITE_OVERHEAD_BYTES
-        # Above the limit, check_write may refuse the write. One whose first commands are committed (has_begun) is
-        # exempt, so that it does not stop halfway.
+        # Above the limit, check_write raises RetryLater, unless the write is small or important enough for a reserve.
+        # A write whose first parts are committed (has_begun) is not checked, so that it does not stop halfway.
         if (excess := self.writes.pending_bytes - bounds.WRITE_BYTES_MAX) > 0 and not (
             self.retry and self.retry.has_begun
         ):
@@ -151,19 +153,23 @@ class _Write(msgspec.Struct, eq=False):
         if method.before is not None and (commands := method.before(server.store, prepared)):
             return self._propose_first(commands)
         self.writes.pending_bytes += self.size
-        # RECORDED has the commands that can change which permission a row needs. Without ACLs there is no resolver.
+        # Commands of the types in RECORDED can change which permission a row needs, so later writes must see them even
+        # before they are applied. That matters only with ACLs enabled, which is when there is a token_resolver.
         if type(prepared) in RECORDED and server.token_resolver is not None:
             self.pending = server.leader.pending.add(server.store, prepared)
         self.command = prepared
         done: Deferred[object] = Deferred(self._cancel)
         self.done = done
-        server.consensus.submit(data, prepared, self)
+        server.consensus.submit(data, prepared, self)  # Raft will call self.callback or self.errback
         return done
 
     def callback(self, result: object) -> None:
         """
         Finish a write whose command was applied: stop counting it as pending, record its duration, and reply with
-        C{result}. If the method's C{follow_up} hook commits further commands, the reply waits for them.
+        C{result}, which the state machine has returned for the command.
+
+        The method's C{follow_up} hook may commit further commands, for example to update the checks of a changed
+        service. It then returns a Deferred, for which the reply waits. If that fails, the caller gets the failure.
         """
         writes, method = self.writes, self.method
         writes.pending_bytes -= self.size
@@ -179,7 +185,8 @@ class _Write(msgspec.Struct, eq=False):
     def _make_reply(self, result: object) -> None:
         """
         Turn the command's result into the reply, and send it to the caller. The method's C{after} hook converts the
-        result, and its C{visible} hook removes what the caller's token may not read.
+        result. If the caller still waits, the C{visible} hook then removes what the caller's token may not read. That
+        hook runs in time slices, so the reply may become a Deferred.
         """
         writes, method = self.writes, self.method
         try:
@@ -188,7 +195,7 @@ class _Write(msgspec.Struct, eq=False):
             if method.visible is not None and self.done is not None:
                 result = writes.slicer_for(self.context).result(method.visible(result, self.authorizer))
         except Exception:
-            result = fail()
+            result = fail()  # a Deferred that has failed with the current exception
         if type(result) is Deferred:
             self._reply_after(result)
         else:
@@ -196,8 +203,8 @@ class _Write(msgspec.Struct, eq=False):
 
     def errback(self, error: Exception) -> None:
         """
-        Finish a write whose command was refused, or whose outcome is unknown: stop counting it as pending, and pass the
-        error to L{_on_failure} if the caller still waits.
+        Finish a write whose command was refused, or whose outcome is unknown: stop counting it as pending. If the
+        caller still waits, it gets the error, except that L{NoLeader} makes the request wait for another attempt.
         """
         self.writes.pending_bytes -= self.size
         if self.pending is not None:
@@ -228,15 +235,17 @@ class _Write(msgspec.Struct, eq=False):
 
     def _propose_first(self, commands: list[tuple[Command, Record]]) -> Deferred[object]:
         """
-        Commit commands that must precede the write, and then route the request again from the start.
+        Commit the first parts of a large write, and then route the request again from the start, for what remains.
 
         The caller gets a separate Deferred, so that the write continues if the caller cancels the request.
+
+        @param commands: the parts that the method's C{before} hook has split off, each as a command's type and record.
         """
         propose = self.writes.server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         repeated = gatherResults(proposals, consumeErrors=True).addCallbacks(
             self._route_again,
-            lambda failure: self._on_failure(failure.value.subFailure),
+            lambda failure: self._on_failure(failure.value.subFailure),  # unwrap the FirstError of gatherResults
         )
         done: Deferred[object] = Deferred()
         repeated.chainDeferred(done)
@@ -244,13 +253,13 @@ class _Write(msgspec.Struct, eq=False):
 
     def _route_again(self, _: object) -> object:
         """
-        Route the request again, now that its preceding commands are committed. It is marked as begun, so that the limit
-        on pending writes does not refuse it halfway.
+        Route the request again, now that the first parts of this large write are committed. It is marked as begun, so
+        that the limit on pending writes does not refuse it halfway.
         """
         term = None if self.retry is None else self.retry.term
         # How long the request may wait for a leader. A write of the leader's background work never waits.
-        seconds = self.writes.server.hold_timeout if term is None else 0.0
-        retry = Retry(self.writes.seconds() + seconds, seconds, has_begun=True, term=term)
+        hold_timeout = self.writes.server.hold_timeout if term is None else 0.0
+        retry = Retry(until=self.writes.seconds() + hold_timeout, hold_timeout=hold_timeout, has_begun=True, term=term)
         return self.writes.route(self.method, self.request, self.context, retry)
 
     def _on_failure(self, failure: Failure) -> object:
