@@ -87,7 +87,10 @@ class LogCommand(msgspec.Struct, frozen=True):
 
 def _apply_kv(store: Store, index: int, request: KVSRequest) -> object:
     """
-    Apply a write to the key-value store. Return whether a conditional operation succeeded, and None for the others.
+    Apply a write to the key-value store.
+
+    @return: whether it succeeded, for the operations that have a condition: a check-and-set (C{cas}, C{delete-cas}),
+        C{lock} and C{unlock}. None for the others.
     """
     entry, kv = request.dir_ent, store.kv
     match request.op:
@@ -152,15 +155,17 @@ def _apply_prepared_query(store: Store, index: int, request: PreparedQueryReques
 
 def _apply_autopilot(store: Store, index: int, request: AutopilotSetConfigRequest) -> object:
     """
-    Store the configuration of Autopilot, which manages the Raft servers. For a check-and-set, return whether the
-    request's index matched.
+    Store the configuration of Autopilot, which manages the Raft servers.
+
+    @return: None, unless the request is a check-and-set (C{cas}). That writes only if its C{modify_index} equals the
+        stored configuration's, and returns whether it did.
     """
     table = store.tables.autopilot
     # The table has one row, under the empty key.
     present = table.rows.get("")
     if request.cas and (present is None or request.config.modify_index != present.modify_index):
         return False
-    table.put("", with_indexes(request.config, index, present))
+    table.put("", with_indexes(request.config, index, present))  # sets the indexes of creation and last change
     return True if request.cas else None
 
 
@@ -203,12 +208,12 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
     After that migration, the other old commands are refused as invalid. Before it, Consul's servers would apply them,
     so they raise L{UnknownCommand}, which stops this server from applying the log with a different result.
     """
-    # A command in the current format has a mutation. All the rest of this function is for the old format.
+    # Only the current format has a mutation, which describes the change. All after this branch is for the old format.
     if request.mutation is not None:
         store.intentions.change(index, request.op, request.mutation)
         return
     if request.op in ("create", "update", "delete"):
-        if store.intentions.in_entries:
+        if store.intentions.in_entries:  # the migration is done
             raise InvalidRequest("Legacy intention modifications are disabled after the config entry migration.")
         raise UnknownCommand(f"cannot {request.op} an intention in the form of before Consul 1.9")
     if request.op != "delete-all":
@@ -219,6 +224,7 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
     tables.old_intentions.clear()
     for name in ("connect-intentions", "config-entries"):
         tables.indexes.put(name, index)
+    # Record the migration in the system metadata, the servers' internal table of keys and values.
     entry = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)
     _apply_system_metadata(store, index, SystemMetadataRequest(op="upsert", entry=entry))
 
@@ -234,7 +240,8 @@ def _apply_federation_state(store: Store, index: int, request: FederationStateRe
     if request.op == "upsert":
         if not name:
             raise InvalidRequest("missing datacenter on federation state")
-        # A state that is replicated from the primary datacenter keeps its index there. Any other gets this log entry's.
+        # primary_modify_index is the state's index in the primary datacenter, from which the others replicate it. A
+        # replicated state has it already. Any other gets the index of this log entry.
         state = replace(state, primary_modify_index=state.primary_modify_index or index)
         store.tables.write(index, table, name, state)
         return True
@@ -252,7 +259,7 @@ def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> ob
     whether the service was found, and which other services have lost one of these IPs.
     """
     service, ips = request.service, request.manual_ips or ()
-    # None means that the service has no virtual IP at all, so it counts as not found.
+    # manual() returns None if the service has no virtual IP, not even an automatic one. Then it counts as not found.
     if store.virtual_ips.manual(service.service_name.name, service.peer) is None:
         return AssignServiceManualVIPsResponse()
     losers = store.virtual_ips.assign_manual(index, service, ips)
@@ -262,10 +269,16 @@ def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> ob
 def _peering_command(record: type[R], function: Callable[[Store, int, R], object]) -> LogCommand:
     """
     Return the L{LogCommand} for a command about peerings, the links to other clusters. These commands are encoded with
-    protobuf instead of msgpack.
+    protobuf instead of msgpack. The coder is looked up only when it is used, so that protobuf is not loaded before.
+
+    @param record: the class of the command's record.
+    @param function: the command's apply function.
     """
     return LogCommand(
-        record, function, lambda body: _coder(record).decode(body), lambda command: _coder(record).encode(command)
+        record,
+        function,
+        read=lambda body: _coder(record).decode(body),
+        write=lambda command: _coder(record).encode(command),
     )
 
 
@@ -381,7 +394,7 @@ def decode_command(data: bytes) -> tuple[int, Record | None]:
     type_ = data[0] & ~IGNORABLE
     row = COMMANDS.get(type_)
     if row is not None:
-        if row.read is not None:
+        if row.read is not None:  # the type has a decoder of its own; all others are a record in msgpack
             return type_, row.read(data[1:])
         return type_, decode(row.record, data[1:])
     if data[0] & IGNORABLE:
@@ -393,14 +406,16 @@ def apply(store: Store, index: int, type_: int, record: object) -> object:
     """
     Apply one command to the store. If it is refused, its changes are rolled back.
 
-    @return: the command's result, or an L{InvalidRequest} instance if it was refused.
+    @param index: the index of the command's log entry.
+    @return: the result for the client that has proposed the write. A refusal is such a result too, so its
+        L{InvalidRequest} is returned and not raised.
     @raise UnknownCommand: this release does not support the type, or this form of the command.
     """
     row = COMMANDS.get(type_)
     if row is None:
         raise UnknownCommand(f"cannot apply a command of type {_command_name(type_)}: this program does not know it")
     tables = store.tables
-    mark = tables.mark()
+    mark = tables.mark()  # the position in the tables' journal of changes, to which a rollback returns
     try:
         return row.function(store, index, record)
     except InvalidRequest as refusal:

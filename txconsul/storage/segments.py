@@ -14,6 +14,9 @@ Rule 4: the preallocated space at the end of each segment is a I{reserve}, so th
 even on a full disk. Only L{SegmentLog.append_reserved} and cuts use it. A I{cut} is a truncation (of the newest
 entries) or a reset (of all).
 
+Errors: L{DiskFull} fails one write, and L{DiskFailed} breaks the log for good. A L{DiskErrors} block turns an
+C{OSError} into one of these. With C{is_lost}, it is always L{DiskFailed}, because the disk's content is then unknown.
+
 Sources: Raft (Ongaro and Ousterhout, 2014) 5.3 for the requirements; the format is specific to txconsul,
 docs/internals/storage.md.
 """
@@ -112,12 +115,14 @@ class SegmentLog:
     @ivar _waiters: the Deferreds of L{sync} that wait for the next batch.
     @ivar _flight: the batch that is being written, or None.
     @ivar _number: the sequence number of the last written batch.
-    @ivar _refusing: the segment in which a write has just failed for lack of space, although it is preallocated.
+    @ivar _segment_out_of_space: the segment whose last write has failed for lack of space, or None.
     @ivar _broken: the text of the error after which nothing may be written any more, or None.
     @ivar _closing: the Deferreds that wait for L{close}; None until it is called.
     @ivar _zeros_end: the offset up to which the last segment's free space is filled with zeros. A batch that overwrites
         zeros syncs faster than one in space that is only preallocated. Used only in the log's thread.
     @ivar _reading: the segment that is open for reading, and its file descriptor; or None.
+    @ivar _close_spare_descriptor: closes a descriptor that the log holds only to give it up before it opens a segment
+        for reading. So that open succeeds even at the process's limit of open files; a failed read stops the server.
     @ivar _counts: the counters for the metrics.
     """
 
@@ -144,7 +149,12 @@ class SegmentLog:
         @param worker: a thread for this log alone (L{DiskThread}); closed with the log.
         @param background: deletes old segments and serves L{read_entries}, so that no batch waits for that. The caller
             closes it after the log. By default, C{worker} does this work too.
+        @param segment_bytes: the usual size of a new segment file.
+        @param tail_bytes_max: the memory limit for the cache of the newest entries.
+        @param files: the operations on the file system; by default the real ones.
         @param salt: returns a given number of random bytes, for the checksums of a new segment.
+        @param seconds: the clock, used only for the metric of a segment's age.
+        @param counts: the counters for the metrics, which the log updates.
         @param repair: gets a function that cleans up after a crash, for example by removing an incomplete last batch.
             By default, that function runs at once. A server postpones it until it has checked the stored data, so that
             a refused start changes no files. The cleanup must be done before the first write to the log.
@@ -153,13 +163,13 @@ class SegmentLog:
         self._directory = directory
         self._worker = worker
         self._background = background or worker
-        self._reads = LimitedWorker(self._background)
+        self._reads = LimitedWorker(self._background)  # refuses more reads while too many are queued
         self._segment_bytes = segment_bytes
         self._reserve_bytes = segment_bytes // _RESERVE_RATIO
         self._files = files or Files()
         self._salt = salt
         self._seconds = seconds
-        self._segment_since = seconds()
+        self._segment_since = seconds()  # when the newest segment was created, or else the log was opened
         self._counts = counts or LogCounts()
         recovered = recover(self._files, directory, repair)
         self._index: LogIndex = recovered.log
@@ -179,21 +189,19 @@ class SegmentLog:
         self._lengths: list[int] = []
         self._pending_first = 0
         self._reserved_count = 0
-        self._refusing: Segment | None = None
+        self._segment_out_of_space: Segment | None = None
         self._cut: Cut | None = None
         self._waiters: list[Deferred[int]] = []
         self._flight: _Flight | None = None
         self._broken: str | None = None
         self._closing: list[Deferred[None]] | None = None
         self._released = False  # whether the files and the thread are closing or closed
-        self._has_thread_ended = False  # whether the thread has ended
+        self._thread_has_ended = False
         self._write_descriptor: int | None = None  # of the last segment; used only in the thread
         self._zeros_end = 0
         self._reading: tuple[Segment, int] | None = None
-        # A failed read stops the server. So the log holds a spare file descriptor, and closes it just before it opens a
-        # segment for reading. That open then succeeds even if the process has reached its limit of open files.
         self._close_spare_descriptor: Callable[[], object] = lambda: None
-        self._open_spare_descriptor()
+        self._open_spare_descriptor()  # replaces that function, if it can open a descriptor
         self._to_delete: list[str] = []  # files to delete, the oldest first; used only in the background thread
 
     # ---- the log as the caller sees it ----
@@ -216,9 +224,9 @@ class SegmentLog:
         if not pending_before:
             self._pending_first = first
         self._tail.append(entries, self._lengths[pending_before:])
-        if not self.last:
+        if not self.last:  # the log was empty, so it starts anew at this index
             self.first = first
-            self._terms.truncate(0)
+            self._terms.truncate(0)  # forgets all terms
         self.last = newest.index
         # Only changes of the term need recording. If all entries have one term, the first is enough.
         for entry in entries if entries[0].term != newest.term else entries[:1]:
@@ -231,7 +239,7 @@ class SegmentLog:
         """
         pending_before = len(self._lengths)
         self.append(entries)
-        if self._reserved_count == pending_before:
+        if self._reserved_count == pending_before:  # no ordinary entry is pending before these
             self._reserved_count = len(self._lengths)
 
     def entry(self, index: int) -> Entry:
@@ -239,7 +247,7 @@ class SegmentLog:
         self._check_in_log(index)
         if index >= self._tail.first:
             return self._tail.get(index)
-        return self._read_stored(index, index + 1, 0)[0]
+        return self._read_stored(index, index + 1, bytes_max=0)[0]  # reads one entry despite the limit
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
         """
@@ -268,9 +276,9 @@ class SegmentLog:
         Return a Deferred of the entries from C{low} to before C{high}. Entries that are not in memory are read in
         the background thread. Segments are deleted in the same thread, so a deletion cannot overtake the read.
         """
-        self._check_writable()
+        self._check_writable()  # a closed or broken log refuses this read too
         self._check_in_log(low)
-        places = []
+        places = []  # the pieces of segment files that have the entries older than the tail
         while low < min(high, self._tail.first):
             places.append(self._locate(low, min(high, self._tail.first)))
             low += len(places[-1].offsets)
@@ -291,14 +299,14 @@ class SegmentLog:
         self._check_writable()
         if not self.last or index >= self.last:
             return
-        self._counts.tail_truncations += self.last - max(index, self.first - 1)
+        self._counts.tail_truncations += self.last - max(index, self.first - 1)  # the number of removed entries
         if self._lengths and index >= self._pending_first - 1:
             # All removed entries are still pending, so the disk need not learn of them.
-            self._drop_pending(index - self._pending_first + 1)
+            self._drop_pending(keep=index - self._pending_first + 1)
         else:
-            self._drop_pending(0)
-            # If no entry remains, the cut is a reset.
-            self._cut = _merge_cuts(self._cut, Cut(max(index, 0), index < self.first))
+            self._drop_pending(keep=0)
+            # If no entry remains, the cut is a reset. A batch records only one cut, so merge it with an earlier one.
+            self._cut = _merge_cuts(self._cut, Cut(after=max(index, 0), reset=index < self.first))
         self._forget_after(index)
 
     def reset(self, index: int) -> None:
@@ -308,9 +316,9 @@ class SegmentLog:
         self._check_writable()
         if self.last:
             self._counts.head_truncations += self.last - self.first + 1
-        self._drop_pending(0)
-        self._cut = Cut(index, True)
-        self._forget_after(0)
+        self._drop_pending(keep=0)
+        self._cut = Cut(after=index, reset=True)
+        self._forget_after(0)  # indexes start at 1, so this forgets all entries
 
     def compact(self, index: int) -> None:
         """
@@ -353,7 +361,10 @@ class SegmentLog:
         self._durable = self._durable_index()
 
     def _durable_index(self) -> int:
-        """Return the index of the newest durable entry that no pending truncation removes; 0 if there is none."""
+        """
+        Return the index of the newest durable entry that is still in the log; 0 if there is none. C{_index} still has
+        the entries that a cut removes until that cut is on the disk, so the cuts of both unfinished batches apply here.
+        """
         durable = self._index.last
         for cut in (None if self._flight is None else self._flight.cut, self._cut):
             if cut is not None:
@@ -368,14 +379,14 @@ class SegmentLog:
         if not old:
             return
         if self._reading is not None and self._reading[0] in old:
-            self._close_read_descriptors()
+            self._close_read_descriptors()  # closes the segment, and also the spare descriptor
             self._open_spare_descriptor()
         self._counts.head_truncations += sum([len(segment.offsets) for segment in old])
         newest_deleted = max(segment.last for segment in old)
         # The log in memory changes only if it still has some of the deleted entries. After a cut, it may have none.
         if newest_deleted >= self.first > 0:
             if newest_deleted >= self.last:
-                self._forget_after(0)
+                self._forget_after(0)  # all entries
             else:
                 self.first = newest_deleted + 1
                 self._terms.drop_before(self.first)
@@ -389,6 +400,8 @@ class SegmentLog:
         """
         Write and sync the pending entries, and return a Deferred of the newest durable index. While another batch is
         being written, they wait for it. If there is nothing to write, the Deferred fires at once.
+
+        The Deferred fails with L{DiskFull}, after which the entries that were not durable are gone, or L{DiskFailed}.
         """
         try:
             self._check_writable()
@@ -400,8 +413,8 @@ class SegmentLog:
         done: Deferred[int] = Deferred()
         if self._flight is None:
             self._waiters.append(done)
-            self._start()
-        elif pending:
+            self._start()  # makes a batch of the pending entries and cut, and has the thread write it
+        elif pending:  # the next batch starts when the running one is durable
             self._waiters.append(done)
         else:  # the batch that is being written has all the changes
             self._flight.waiters.append(done)
@@ -421,8 +434,9 @@ class SegmentLog:
         if active is None or not self._fits(active, size, is_reserved=is_reserved):
             sequence = 1 if active is None else active.sequence + 1
             path = os.path.join(self._directory, segment_name(sequence))
+            # A large batch gets a larger segment. BATCHES_FROM is the space for the segment's header.
             capacity = max(self._segment_bytes, BATCHES_FROM + size + self._reserve_bytes)
-            segment = Segment(path, sequence, self._salt(8), capacity)
+            segment = Segment(path, sequence, self._salt(8), capacity)  # 8 random bytes for its checksums
             # The header records where the previous segment ends, so that recovery notices if that is cut short.
             previous_end = 0 if active is None else active.end
             header = encode_segment_header(SegmentHeader(sequence, segment.salt, self._number + 1, previous_end))
@@ -430,9 +444,9 @@ class SegmentLog:
             segment = active
         first = self._pending_first if self._lengths else 0
         waiters, self._waiters = self._waiters, []
-        end = segment.end + size
-        flight = _Flight(segment, bool(header), self._cut, first, len(self._lengths), waiters, sum(self._lengths), end)
-        # The terms of the batch's first and last entry.
+        end, is_new = segment.end + size, bool(header)
+        flight = _Flight(segment, is_new, self._cut, first, len(self._lengths), waiters, sum(self._lengths), end)
+        # The terms of the batch's first and last entry. If they are equal, its header records that term for all.
         terms = (self._terms.term(first), self._terms.term(first + flight.count - 1)) if first else (0, 0)
         data, flight.offsets = encode_batch(
             self._parts, self._lengths, terms, first, self._cut, self._number + 1, segment.salt, segment.end
@@ -452,15 +466,18 @@ class SegmentLog:
             for lack of space, such a batch counts as not fitting, so that it is tried in a new file.
         """
         if is_reserved:
-            return segment.end + size <= segment.capacity and segment is not self._refusing
+            return segment.end + size <= segment.capacity and segment is not self._segment_out_of_space
         return segment.end + size <= segment.capacity - self._reserve_bytes
 
     def _on_written(self, _: None) -> None:
-        """Handle a batch that is now durable: update the index, start the next batch, and fire the Deferreds."""
+        """
+        Handle a batch that is now durable: add it to C{_index}, start the next batch if a sync waits for one, and fire
+        the Deferreds of this batch's syncs. Then complete a L{close} that has waited for the write.
+        """
         flight, self._flight = self._flight, None
         assert flight is not None
         self._number += 1
-        self._refusing = None
+        self._segment_out_of_space = None
         self._counts.count_batch(flight.count, flight.size)
         if flight.new:
             self._count_rotation()
@@ -469,10 +486,10 @@ class SegmentLog:
             self._index.cut(flight.cut)
         self._index.add(flight.first, flight.offsets, flight.end)
         if flight.cut is not None:
-            # Delete the oldest segments if the cut has left them without entries.
+            # Delete the oldest segments if the cut has left them empty, that is without entries after the index 0.
             self._delete_segments(self._index.take_old(0))
         self._durable = self._durable_index()
-        self._tail.trim(self._durable)
+        self._tail.trim(self._durable)  # shrinks the cache to its limit; only durable entries may leave it
         durable = self._durable
         if self._waiters:
             self._start()
@@ -481,7 +498,10 @@ class SegmentLog:
         self._finish_closing()
 
     def _count_rotation(self) -> None:
-        """Update the metrics for a new segment."""
+        """
+        Update the metrics for a segment that is about to be added to C{_index}. It counts as a I{rotation} if it
+        follows another segment, whose age is then recorded.
+        """
         now = self._seconds()
         if self._index.segments:
             self._counts.segment_rotations += 1
@@ -498,8 +518,8 @@ class SegmentLog:
         self._waiters = []
         if isinstance(failure.value, DiskFull):
             if not flight.new:
-                self._refusing = flight.segment
-            self._drop_pending(0)
+                self._segment_out_of_space = flight.segment  # the next batch that may use the reserve tries a new file
+            self._drop_pending(keep=0)
             # The failed batch's cut is not on the disk, so the next batch must record it.
             self._cut = _merge_cuts(flight.cut, self._cut)
             durable = self._durable_index()
@@ -514,7 +534,10 @@ class SegmentLog:
         self._finish_closing()
 
     def close(self) -> Deferred[None]:
-        """Close the log when the running write has ended. Entries without a requested sync are dropped."""
+        """
+        Close the log, and return a Deferred that fires when its thread has ended. The syncs that were already requested
+        are completed first. Pending entries that none of them writes are lost.
+        """
         if self._closing is None:
             self._closing = []
         closed: Deferred[None] = Deferred()
@@ -526,19 +549,19 @@ class SegmentLog:
         """Close the files and the thread, if L{close} was called and no write is running."""
         if self._closing is None or self._flight is not None:
             return
-        if not self._released:
+        if not self._released:  # the files and the thread are closed only once
             self._released = True
             self._close_read_descriptors()
             self._worker.run(self._close_write_descriptor)
             self._worker.close().addBoth(self._on_worker_closed)
-        elif self._has_thread_ended:  # close() was called again on a closed log
+        elif self._thread_has_ended:  # close() was called again on a closed log
             self._on_worker_closed(None)
 
     def _on_worker_closed(self, _: object) -> None:
         """Fire the Deferreds of L{close}, now that the thread has ended."""
-        self._has_thread_ended = True
+        self._thread_has_ended = True
         assert self._closing is not None
-        closing, self._closing = self._closing, []
+        closing, self._closing = self._closing, []  # not None, which would mean that the log is open
         for closed in closing:
             closed.callback(None)
 
@@ -546,8 +569,8 @@ class SegmentLog:
 
     def _create_any_size(self, segment: Segment, data: bytes) -> None:
         """
-        Create a segment of the usual size. If the disk has no space for that, create a small one, whose free space is
-        only enough to serve as a reserve.
+        Create a segment for a batch that may use the reserve, and so must be stored even on a nearly full disk. If the
+        usual size does not fit, create a small segment: C{data} (its header and that batch) and a small reserve.
         """
         try:
             self._create(segment, data)
@@ -563,7 +586,8 @@ class SegmentLog:
         @param data: the segment's header and its first batch.
         """
         files, new = self._files, segment.path + NEW_SUFFIX
-        # If the log's directory was deleted, make it again. If the new file is deleted, only this write fails.
+        # Another program may delete files. make_missing creates the log's directory again, and _refuse_if_deleted turns
+        # the loss of the new file into DiskFull, so that only this write fails.
         with DiskErrors(new), _refuse_if_deleted(new):
             make_missing(files, self._directory)
             descriptor = files.open(new, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
@@ -572,8 +596,6 @@ class SegmentLog:
                 files.allocate(descriptor, segment.capacity)
                 write_all(files, descriptor, data, 0)
                 files.sync(descriptor)
-            # DiskErrors turns an OSError into DiskFull or DiskFailed. With is_lost it is always DiskFailed, because the
-            # state of the disk is then unknown.
             with DiskErrors(segment.path, is_lost=True):
                 # Close the previous segment first: syncing the directory needs a free file descriptor.
                 self._close_write_descriptor()
@@ -636,14 +658,17 @@ class SegmentLog:
         """
         segment = self._index.find(low)
         if self._reading is None or self._reading[0] is not segment:
+            # Close the previously read segment or the spare descriptor, so that a descriptor is free for this open.
             self._close_read_descriptors()
-            # With is_lost, every OSError becomes DiskFailed, which is fatal.
             with DiskErrors(segment.path, is_lost=True):
                 self._reading = segment, self._files.open(segment.path, os.O_RDONLY)
         return self._locate(low, high, bytes_max).read(self._files, self._reading[1])
 
     def _locate(self, low: int, high: int, bytes_max: int = READ_BYTES_MAX) -> StoredEntries:
-        """Return where entries from C{low} on lie in their segment's file, and count them as read in the metrics."""
+        """
+        Return where the entries from the index C{low} on lie in their file, and count them as read in the metrics. They
+        end before the index C{high}, at the end of the segment, or after about C{bytes_max} bytes.
+        """
         place = locate(self._index.find(low), low, high, bytes_max)
         self._counts.log_entries_read += len(place.offsets)
         self._counts.log_entry_bytes_read += place.size
@@ -682,7 +707,8 @@ def _merge_cuts(older: Cut | None, newer: Cut | None) -> Cut | None:
     """
     Return one cut that has the effect of two consecutive ones. Either may be None.
 
-    A reset wins over a truncation. Of two resets the newer wins, and of two truncations the one that removes more.
+    A reset wins over a truncation, since it removes all entries on the disk. Of two resets the newer wins. Of two
+    truncations, the one with the lower index wins, since it removes more.
     """
     if older is None or newer is None:
         return older or newer

@@ -8,7 +8,8 @@ long poll). A long read is a generator that works I{in steps}: at each C{yield},
 A function with C{@write} runs on the leader, and changes nothing itself. It checks the request, and returns the
 I{command} for the Raft log, or C{NoCommit(reply)} if there is nothing to write. A request's C{op}, also called its
 I{verb}, names the operation, and C{dir_ent} is the key's entry. The C{authorizer} has the permissions of the caller's
-token, and C{leader} has the leader's clock and its state outside the log.
+token, and C{leader} has the leader's clock and its state outside the log. The decorator's C{after} turns the result of
+the applied command into the reply, and C{refusal} is the start of the error message if the state refuses the command.
 
 Source: Consul's documentation of the KV HTTP API.
 """
@@ -73,8 +74,10 @@ def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int,
 
 def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
     """
-    Return the additional watch keys that a query for a prefix needs while no key has that prefix. In Consul, such a
-    query also wakes for writes to certain similar keys, and clients rely on that.
+    Return the additional watch keys that a query for a prefix needs while no key has that prefix; otherwise none.
+
+    Consul stores keys in a radix tree, and such a query watches the last node on the way to the prefix. So it also
+    wakes for writes to keys that share only the beginning of the prefix. Clients rely on that.
     """
     return extra_watch_keys(store.tables.kv.ordered, prefix)
 
@@ -91,8 +94,9 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     Return the index and the entries of all keys under a prefix that the token may read. This is a generator, so that a
     long read can run in steps.
     """
-    authorizer.require_key_list(request.key)
-    # A prefix's index is computed from cached values. Recompute in steps those that writes have invalidated.
+    authorizer.require_key_list(request.key)  # does nothing unless acl.enable_key_list_policy is set
+    # The prefix's index is found from blocks of rows, each of which caches its highest index. The store is "settled" if
+    # no write has invalidated such a cache. Otherwise recompute them in steps, so that the read below is quick.
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
     index, entries = store.kv.list(request.key)
@@ -116,18 +120,19 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
     Permissions apply to whole names. So if the token may not read all of these keys, the names are checked first, and
     cut afterwards.
     """
-    authorizer.require_key_list(request.prefix)
-    # A prefix's index is computed from cached values. Recompute in steps those that writes have invalidated.
+    authorizer.require_key_list(request.prefix)  # does nothing unless acl.enable_key_list_policy is set
+    # The prefix's index is found from blocks of rows, each of which caches its highest index. The store is "settled" if
+    # no write has invalidated such a cache. Otherwise recompute them in steps, so that the read below is quick.
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
-    if authorizer.reads_keys(request.prefix):
-        index, keys = store.kv.keys(request.prefix, request.seperator)
+    if authorizer.reads_keys(request.prefix):  # the token may read every key under the prefix
+        index, keys = store.kv.keys(request.prefix, request.seperator)  # the field has Consul's spelling
         if isinstance(keys, KeyNames):
             # A long list of names is a lazy KeyNames, whose len() is valid only after the names were counted.
             yield from keys.count_in_steps()
         return index, keys
     index, keys = store.kv.keys(request.prefix)
-    names = yield from _readable(authorizer, keys, bytes)
+    names = yield from _readable(authorizer, keys, key_of=bytes)  # each row is its own key
     if request.seperator:
         names = yield from _cut_at_separator(names, len(request.prefix), request.seperator)
     return index, names
@@ -184,6 +189,7 @@ def check_verb(store: Store, op: str, entry: DirEntry, authorizer: Authorizer, l
     if op == "delete-tree":
         authorizer.require("write-prefix", "key", entry.key)
         if leader is not None:
+            # While a server runs Consul, refuse a prefix that ends with a zero byte: Consul would delete one more key.
             check_deleted_prefix(leader, entry.key)
     # As in Consul, check-not-exists needs the permission to write, although it changes nothing.
     elif op in WRITE_VERBS or op == "check-not-exists":
@@ -210,8 +216,9 @@ def has_dot_segments(key: bytes) -> bool:
 
 def _refuse_dot_segments(key: bytes) -> None:
     """
-    Refuse keys with dot segments, which a program that joins paths could take for another key. Consul does so since
-    1.22 (CVE-2025-11392). Existing keys can still be read and deleted.
+    Raise L{BadRequest} if a key has C{.} or C{..} between its slashes. A program that treats keys as paths could take
+    C{a/../b} for the key C{b}. Consul refuses to write such keys since 1.22 (CVE-2025-11392). Existing ones can still
+    be read and deleted.
     """
     if has_dot_segments(key):
         raise BadRequest(
@@ -257,20 +264,20 @@ def apply_expiring(
         raise InvalidRequest(f"a KV operation without expiry: {request.write.op}")
     if request.ttl <= 0:
         raise BadRequest("ttl: expected a duration of more than 0, such as 30s")
-    prepared = apply(store, request.write, authorizer, leader)
-    if isinstance(prepared, NoCommit):
+    prepared = apply(store, request.write, authorizer, leader)  # the checks and the command of an ordinary write
+    if isinstance(prepared, NoCommit):  # a lock that is forbidden for now
         return prepared
-    _require_expiry(leader)
+    _require_expiry_support(leader)
     # The time of day and the TTL are in nanoseconds, and the time of expiry is in milliseconds.
     expires_at = -(-(leader.wall() + request.ttl) // MILLISECOND)  # rounded up: never early
     return replace(prepared, dir_ent=replace(prepared.dir_ent, expires_at=expires_at))
 
 
-def _require_expiry(leader: LeaderContext) -> None:
+def _require_expiry_support(leader: LeaderContext) -> None:
     """Raise L{NotYetUpgraded} if a server of the datacenter does not support keys that expire."""
-    others = leader.expiry.other_servers()
-    if others:
-        raise NotYetUpgraded(f"{EXPIRY_CONDITION}. These run Consul, or an early release: {', '.join(others)}")
+    unsupporting = leader.expiry.other_servers()
+    if unsupporting:
+        raise NotYetUpgraded(f"{EXPIRY_CONDITION}. These run Consul, or an early release: {', '.join(unsupporting)}")
 
 
 @write(
@@ -289,14 +296,15 @@ def apply_keeping_expiry(
     Return the command for a check-and-set whose key is to expire at the same time as another key, C{request.source}.
 
     With the written key itself as the source, an expiring key can be edited without becoming permanent. A client cannot
-    supply the time itself: a renewal extends it without changing the key's index, so the client's copy may be outdated.
+    supply the time itself, because its copy may be outdated: a I{renewal}, a write that changes only the time of
+    expiry, does not change the key's index, so the check-and-set would not notice it.
 
     The written key keeps its lock index, the count of how often it was locked. The reply is false if the comparison
     fails, or if the source does not exist.
     """
     if request.write.op != "cas":
-        raise BadRequest("ttl_of needs cas")
-    prepared = apply(store, request.write, authorizer, leader)
+        raise BadRequest("ttl_of needs cas")  # ttl_of is the HTTP parameter that names the source
+    prepared = apply(store, request.write, authorizer, leader)  # the checks and the command of an ordinary write
     authorizer.require("read", "key", request.source)
     source, existing = store.kv.get(request.source)[1], store.kv.get(request.write.dir_ent.key)[1]
     if source is None or isinstance(prepared, NoCommit):
@@ -306,7 +314,7 @@ def apply_keeping_expiry(
     if expires_at is None:
         raise Unavailable(f"Nothing was written: the time of expiry of {quote(source.key)} is being changed. Try again")
     if expires_at:
-        _require_expiry(leader)
+        _require_expiry_support(leader)
     entry = replace(prepared.dir_ent, expires_at=expires_at, lock_index=existing.lock_index if existing else 0)
     return replace(prepared, dir_ent=entry)
 
@@ -314,8 +322,10 @@ def apply_keeping_expiry(
 @write("Tombstone.Reap", TombstoneRequest, Command.TOMBSTONE, timer="leader.reapTombstones")
 def reap(store: Store, request: TombstoneRequest, authorizer: Authorizer, leader: LeaderContext) -> TombstoneRequest:
     """
-    Authorize and return the command that deletes old tombstones, the records of deleted keys. Only the leader itself
-    calls this.
+    Return the command that deletes old tombstones, the records of deleted keys.
+
+    Only the leader's background work calls this method: no HTTP route or RPC offers it. A server's own calls have all
+    permissions, so the check always passes for them. It could refuse only a call that was made with a client's token.
     """
     authorizer.require("write", "acl")
     return request

@@ -78,8 +78,11 @@ def kv_prefix(prefix: bytes) -> Key:
 
 def kv_tree(deleted: DeletedKeys) -> Key:
     """
-    Return the watch key for the deletion of a tree, which is all KV keys with a prefix. A write touches it in place of
-    each deleted key. Queries do not watch it.
+    Return the watch key for the deletion of a large tree, which is all KV keys with a prefix.
+
+    A write that deletes at least C{TREE_KEYS_MIN} keys (see C{state/schema/tables.py}) touches this one watch key
+    instead of one for each deleted key. No query registers for it. When it is touched, L{Watches} compares every
+    watched KV key and prefix with C{deleted}, and calls the watches that match.
     """
     return (_TREE, deleted)  # type: ignore[return-value]
 
@@ -91,16 +94,18 @@ def table(name: str) -> Key:
 
 def metadata(key: str) -> Key:
     """
-    Return the watch key of an entry of the system metadata, the servers' internal table of keys and values. It also
-    covers the entries whose keys begin with C{key} and a slash.
+    Return the watch key of an entry of the system metadata, the servers' internal table of keys and values. If C{key}
+    has at most three slashes, changes of the entries whose keys begin with C{key} and a slash touch it too.
     """
     return ("metadata", key)
 
 
 def metadata_keys(key: str) -> list[Key]:
     """
-    Return the watch keys that a change of an entry of the system metadata touches: for C{a/b/c}, those of C{a}, C{a/b}
-    and C{a/b/c}. Only the first four slashes split the key.
+    Return the watch keys that a change of an entry of the system metadata (the servers' internal table) touches.
+
+    For C{a/b/c}, these are the watch keys of C{a}, C{a/b} and C{a/b/c}, so that one watch can cover a group of entries.
+    Groups are at most four levels deep: a longer key touches its first four levels and itself.
     """
     parts = key.split("/", 4)
     return [metadata("/".join(parts[: count + 1])) for count in range(len(parts))]
@@ -202,6 +207,8 @@ class Watches:
     """
     All watches of one store.
 
+    A watch is I{due} when a write has touched one of its keys. L{_finish} then unregisters it and calls its callback.
+
     @ivar _by_key: the watches of each watch key, except those of prefixes. A value is a single L{Wait} or, for several,
         a dict that serves as an ordered set. Most keys have one watch, which so needs no container.
     @ivar _by_prefix: the watches of KV prefixes, by the prefix's length and then by the prefix, with the same values.
@@ -224,14 +231,14 @@ class Watches:
         """
         wait = Wait(tuple(keys), callback)
         for key in wait.keys:
-            where, name = self._place(key)
-            present = where.get(name)
+            watches, name = self._place(key)  # _by_key or a dictionary in _by_prefix, and the key to use in it
+            present = watches.get(name)
             if present is None:
-                where[name] = wait
+                watches[name] = wait
             elif type(present) is dict:
                 present[wait] = None
-            elif present is not wait:
-                where[name] = {present: None, wait: None}  # type: ignore[dict-item]
+            elif present is not wait:  # a second watch, and not the same one with a repeated key
+                watches[name] = {present: None, wait: None}  # type: ignore[dict-item]
         return wait
 
     def cancel(self, wait: Wait) -> None:
@@ -244,6 +251,8 @@ class Watches:
         """
         Unregister a watch from all its keys, and empty C{wait.keys} to mark it as ended. A prefix length without
         watches is removed, since each write to the KV store looks up every length.
+
+        The C{_leave} that is called here is the module's function, which removes the watch from one dictionary.
         """
         for key in wait.keys:
             kind, name = key
@@ -264,9 +273,10 @@ class Watches:
 
     def wake_in_steps(self, touched: set[Key]) -> Steps[None] | None:
         """
-        Call the watches of the keys that a write has touched, but no more than L{WOKEN_AT_ONCE} of them now.
+        Call the watches of the keys that a write has touched, but no more than L{WOKEN_AT_ONCE} of them now, so that
+        thousands of watches do not block the reactor.
 
-        @return: a generator that calls the remaining watches in steps, or None if none remain.
+        @return: a generator, which the caller must run later to call the remaining watches; or None if none remain.
         """
         due = self._due_watches(touched)
         if not due:
@@ -282,6 +292,9 @@ class Watches:
         """
         Return the watches that the touched keys trigger, as an ordered set: those of the keys themselves, of prefixes
         of touched KV keys, and of anything in a deleted tree.
+
+        A tree is all KV keys with a prefix. The deletion of a large one touches a single watch key of the kind
+        C{_TREE}, whose name is the collection of the deleted keys.
         """
         due: dict[Wait, None] = {}
         by_key, by_prefix = self._by_key, self._by_prefix
@@ -302,7 +315,10 @@ class Watches:
         return due
 
     def _add_tree_watches(self, due: dict[Wait, None], deleted: DeletedKeys) -> None:
-        """Add to C{due} the watches of each KV key that was deleted with a tree, and of each prefix of such a key."""
+        """
+        Add to the ordered set C{due} the watches that the deletion of a tree (all KV keys with a prefix) triggers:
+        those of a deleted key, and those of a prefix with which a deleted key starts.
+        """
         for (kind, name), waiters in self._by_key.items():
             if kind == _KV and name in deleted:  # type: ignore[operator]
                 _add_watches(due, waiters)
@@ -345,7 +361,10 @@ class Watches:
         return due
 
     def _finish(self, due: Collection[Wait]) -> None:
-        """Unregister the given watches, and then call their callbacks."""
+        """
+        Unregister the given watches, and then call their callbacks. All are unregistered before the first callback
+        runs, so nothing that a callback does can trigger one of them a second time.
+        """
         for wait in due:
             self._leave(wait)
         for wait in due:
@@ -367,7 +386,10 @@ def _do_nothing() -> None:
 
 
 def _leave(places: dict, name: object, wait: Wait) -> None:  # type: ignore[type-arg]
-    """Remove a watch from C{places[name]}, and delete that item if no other watch remains in it."""
+    """
+    Remove a watch from C{places[name]}, which is a single watch or a dictionary of several. Delete that item if no
+    other watch remains in it.
+    """
     present = places.get(name)
     if present is wait:
         del places[name]

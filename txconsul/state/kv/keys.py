@@ -97,8 +97,8 @@ class KeyNames:
 
 def cut(names: Iterable[bytes], length: int, separator: bytes) -> dict[bytes, None]:
     """
-    Return the names, each cut after the first C{separator} that follows its first C{length} bytes. They are the keys of
-    a dict, which keeps their order and removes duplicates.
+    Return the names, each cut after the first C{separator} that follows its first C{length} bytes. A name without one
+    stays whole. The results are the keys of a dict, which keeps their order and removes duplicates.
     """
     places = [(name, name.find(separator, length)) for name in names]
     return dict.fromkeys([name if at < 0 else name[: at + len(separator)] for name, at in places])
@@ -110,6 +110,7 @@ class KVStore:
 
     @ivar _tables: the tables of the state. C{kv} has the entries by key, C{tombstones} the index of each deletion by
         key, and C{indexes} the index of each table's last change. A table's C{ordered} has its rows sorted by key.
+        Tombstones with an index of at most C{reaped} have expired.
     @ivar _find: returns the entry of a key, or None.
     """
 
@@ -149,8 +150,10 @@ class KVStore:
 
     def settle_in_steps(self) -> Steps[None]:
         """
-        Recompute the cached indexes that writes have invalidated, so that the index of any prefix can be read quickly.
-        This generator yields after each small piece of work.
+        Prepare the tables so that the index of any prefix can be read quickly. This generator yields often.
+
+        The sorted rows are kept in blocks, each of which caches its highest index. This recomputes the cached values
+        that writes have invalidated.
         """
         yield from self._tables.kv.ordered.settle_in_steps()
         yield from self._tables.tombstones.ordered.settle_in_steps()
@@ -169,7 +172,7 @@ class KVStore:
         Return the sorted names of all keys with a prefix. Each name is cut after the first C{separator} that follows
         the prefix, as in a listing of directories.
 
-        @return: C{(index, keys)}, with the same index as L{list} returns. Many keys are returned as a lazy L{KeyNames}.
+        @return: C{(index of the prefix, names)}. Many names are returned as a lazy L{KeyNames}, and not as a list.
         """
         entries = self._range(prefix)
         if len(entries) <= LIST_ROWS_MAX:
@@ -185,7 +188,7 @@ class KVStore:
         Return the index of a prefix and its entries, without copying them. Use the entries at once: a later write may
         change them.
         """
-        entries = self.between(prefix, after(prefix))
+        entries = self.between(prefix, after(prefix))  # up to the first key that sorts after all with the prefix
         return self._index(prefix, entries), entries
 
     def between(self, lowest: bytes, above: bytes | None) -> Range[DirEntry]:
@@ -214,7 +217,7 @@ class KVStore:
 
     def _index(self, prefix: bytes, entries: Range[DirEntry]) -> int:
         """
-        Return the index that a read of a prefix reports: the highest index of its keys and of the tombstones below it
+        Return the index that a read of a prefix reports: the highest index of the keys and tombstones with that prefix
         or, if there are none, the index of the whole store.
 
         A tombstone records the index of a deletion, so that deleting a key raises the index of its prefixes. The
@@ -224,24 +227,26 @@ class KVStore:
 
         @param entries: the entries with this prefix.
         """
-        if not prefix:
+        if not prefix:  # the empty prefix is the whole store
             return self.index
         tombstones = self._tables.tombstones
         if not tombstones:
             return entries.newest() or self.index
-        below, reaped = tombstones.ordered.range(prefix).newest(), self._tables.reaped
-        if not entries and below <= reaped:
+        newest_tombstone, reaped = tombstones.ordered.range(prefix).newest(), self._tables.reaped
+        if not entries and newest_tombstone <= reaped:  # the prefix has no key, and no tombstone that counts
             return self.index
-        deleted_at = max(below, self._newest_tombstone_of_shorter_key(prefix))
+        deleted_at = max(newest_tombstone, self._newest_tombstone_of_shorter_key(prefix))
         return max(entries.newest(), deleted_at if deleted_at > reaped else 0)
 
     def _newest_tombstone_of_shorter_key(self, prefix: bytes) -> int:
         """
-        Return the highest index of a tombstone whose key is a proper prefix of C{prefix}, or 0.
+        Return the highest index of a tombstone whose key is a proper prefix of C{prefix}, or 0. Such a tombstone may
+        stand for a deleted tree that contained C{prefix}.
 
         Looking up C{prefix[:length]} for every length would take quadratic time. So each round finds the first
-        tombstone that sorts at or after C{prefix[:length]}. If its key shares n bytes with C{prefix}, no other one
-        matches at a length up to n, since that would have been found first. The next round tries the length n + 1.
+        tombstone that sorts at or after C{prefix[:length]}. If its key shares its first n bytes with C{prefix}, no
+        other tombstone can be a prefix of C{length} to n bytes, since that one would have sorted earlier. So the next
+        round tries the length n + 1.
         """
         tombstones, newest, length = self._tables.tombstones, 0, 0
         while (key := tombstones.ordered.next(prefix[:length])) is not None and key < prefix:
@@ -303,6 +308,7 @@ class KVStore:
         @return: the stored entry, or None if the comparison failed.
         """
         existing = self._find(entry.key)
+        # 0 means "only create", so it never matches an existing key, even one whose stored index is 0.
         if entry.modify_index != (0 if existing is None else existing.modify_index) or (
             existing is not None and entry.modify_index == 0
         ):
@@ -319,19 +325,19 @@ class KVStore:
         holder = entry.session
         if not holder:
             raise InvalidRequest("missing session")
-        if holder.lower() not in self._tables.sessions.rows:
+        if holder.lower() not in self._tables.sessions.rows:  # that table's keys are the IDs in lower case
             raise InvalidRequest(f"invalid session {quote(holder)}")
         existing = self._find(entry.key)
-        # acquired is the new lock index. It rises only when the lock gets a new holder, and wraps around at its limit.
+        # The lock index rises only when the lock gets a new holder, and wraps around at its limit.
         if existing is None:
-            acquired = 1
+            lock_index = 1
         elif existing.session == holder:
-            acquired = existing.lock_index
+            lock_index = existing.lock_index
         elif existing.session:
             return None
         else:
-            acquired = 0 if existing.lock_index == _LOCK_INDEX_MAX else existing.lock_index + 1
-        return self.set(index, replace(entry, lock_index=acquired, session=holder), update_session=True)
+            lock_index = 0 if existing.lock_index == _LOCK_INDEX_MAX else existing.lock_index + 1
+        return self.set(index, replace(entry, lock_index=lock_index, session=holder), update_session=True)
 
     def unlock(self, index: int, entry: DirEntry) -> DirEntry | None:
         """
@@ -376,7 +382,7 @@ class KVStore:
         """
         Delete one key by check-and-set: only if its C{modify_index} equals C{compared}.
 
-        @return: whether the key does not exist now, even if it did not exist before.
+        @return: False if the comparison failed. True if the key was deleted, or did not exist.
         """
         existing = self._find(key)
         if existing is None:
@@ -389,7 +395,7 @@ class KVStore:
     def delete_tree(self, index: int, prefix: bytes) -> None:
         """Delete all keys with a prefix. One tombstone for the prefix represents them."""
         tables = self._tables
-        if not tables.kv.remove_prefix(prefix):
+        if not tables.kv.remove_prefix(prefix):  # no key had the prefix, so nothing has changed
             return
         if prefix:
             tables.tombstones.put(prefix, index)
@@ -406,7 +412,8 @@ class KVStore:
         and are removed from memory later, in steps.
         """
         tables = self._tables
-        up_to = min(up_to, tables.index("tombstones"))  # so that the tombstones of future deletions still count
+        # Go no further than the newest tombstone. A higher limit would also expire the tombstones of future deletions.
+        up_to = min(up_to, tables.index("tombstones"))
         if up_to > tables.reaped:
             tables.reaped = up_to
             # The generators in leftovers are run later, in the background.
