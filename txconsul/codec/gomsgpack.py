@@ -110,10 +110,11 @@ def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[object, ob
 
 def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[object, object]] | None = None) -> tuple[object, bytes]:
     """
-    Decode the first msgpack message in C{data}, in the same way as L{unpack}.
+    Decode the first msgpack message in C{data}, and return it with the remaining bytes. Text and bytes are both
+    returned as bytes.
 
-    @return: the message and the remaining bytes.
-
+    @param make_map: builds a dict from the pairs of a map. Without it, a message with keys that Python cannot hash is
+        decoded a second time, with each such key replaced by its C{Name}.
     @raise BadMessage: it is truncated or malformed.
     """
     unpacker = msgpack.Unpacker(
@@ -146,7 +147,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
     """
     Yield the msgpack messages that follow each other in a stream of bytes. Text and bytes are both returned as bytes.
 
-    @param read: returns up to this many bytes, and none at the end.
+    @param read: called with a size, like a file's C{read}. It returns no bytes at the end of the stream.
     @raise BadMessage: the stream is malformed or truncated.
     """
     source = _Source(read)
@@ -156,7 +157,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
         strict_map_key=False,
         read_size=1 << 18,
         max_buffer_size=MESSAGE_BYTES_MAX,
-        max_array_len=VALUES_MAX,  # it allocates memory for the announced length
+        max_array_len=VALUES_MAX,  # the unpacker allocates memory for the length that an array announces
     )
     while True:
         start = unpacker.tell()
@@ -188,13 +189,13 @@ def encode_new_spec(record: Record) -> bytes:
 
 def decode(record: type[R], data: bytes | memoryview) -> R:
     """
-    Decode a record.
+    Decode a message, and return it as an instance of the class C{record}.
 
     @raise BadMessage: the data is malformed, or a value has the wrong type.
     """
     try:
         read: R = from_wire(record)(unpack(data))
-    except RecursionError:  # a record may contain one of its own class
+    except RecursionError:  # records that contain their own class can nest without limit
         raise BadMessage("malformed msgpack: nested too deeply") from None
     return read
 
@@ -207,7 +208,8 @@ def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     """
     Compile and return a function that converts a record of this class to a dict of plain values for msgpack.
 
-    The dict's keys are sorted. A field that is marked C{OMIT_WIRE} is left out if it is empty.
+    The dict's keys are sorted. A field that is marked C{OMIT_WIRE} is left out if it is empty, and one that is
+    marked C{HIDE_WIRE} is always left out.
     """
     names: dict[str, object] = {"_any": _encode_untyped}
     wire_fields = sorted([f for f in fields_of(record) if not f.hide_wire], key=lambda field: field.wire.encode())
@@ -249,12 +251,13 @@ def from_wire(record: type[R]) -> Callable[[object], R]:
     this class. That function raises L{BadMessage} for a value of a wrong type.
     """
     names = {"_Record": record, **_names_for_decoding()}
-    parts = [_field_decoder_source(field, names) for field in fields_of(record)]
+    # Each field gives one keyword argument of the record's constructor, which looks up its value with `get`.
+    arguments = [_field_decoder_source(field, names) for field in fields_of(record)]
     source = (
         "def f(d):\n"
         "    if type(d) is not dict: _bad('map', d)\n"
         "    get = d.get\n"
-        f"    return _Record({', '.join(parts)})"
+        f"    return _Record({', '.join(arguments)})"
     )
     return _compile(source, names)
 
@@ -318,8 +321,8 @@ def _bind_converter(
 
     def compile_and_convert(value: T) -> U:
         """Compile the real converter, replace this stub with it, and convert the first value."""
-        is_indirect = compile == from_wire and _contains(record, record, set())
-        convert = LazyConverter(compile, record) if is_indirect else compile(record)
+        needs_extra_call = compile == from_wire and _contains(record, record, visited=set())
+        convert = LazyConverter(compile, record) if needs_extra_call else compile(record)
         names[name] = convert
         return convert(value)
 
@@ -328,7 +331,11 @@ def _bind_converter(
 
 
 def _contains(record: type[Record], wanted: type[Record], visited: set[type[Record]]) -> bool:
-    """Return whether a record of the class C{record} can contain a record of the class C{wanted}, at any depth."""
+    """
+    Return whether a record of the class C{record} can contain a record of the class C{wanted}, at any depth.
+
+    @param visited: the classes that the search has entered so far, so that it ends if classes contain each other.
+    """
     visited.add(record)
     for field in fields_of(record):
         shape = field.shape
@@ -355,9 +362,9 @@ def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
         source = f"{inner}({expression})"
     elif shape.kind is Kind.LIST:
         if shape.of.kind in (Kind.SCALAR, Kind.BYTES):
-            return expression
+            return expression  # the items are plain values already
         source = f"[{_encoder_source(shape.of, 'x', names)} for x in {expression}]"
-    else:
+    else:  # a map
         source = f"{{k: {_encoder_source(shape.of, 'x', names)} for k, x in sorted({expression}.items())}}"
     return f"(None if {expression} is None else {source})" if shape.optional else source
 
@@ -365,6 +372,7 @@ def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
 def _field_decoder_source(field: Field, names: dict[str, object]) -> str:
     """
     Return Python source for the keyword argument that decodes one field, or gives its default if it is missing or nil.
+    The source is for a call of the record's constructor, where C{get} is the method C{get} of the decoded map.
     """
     default = _bind_constant(names, field.default)
     lookup = f"get({field.wire.encode()!r})"
@@ -391,8 +399,8 @@ def _decoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
         # Almost every value has the expected type; a function call for each would take half of the time.
         # So the source checks the type and converts inline, and calls the fallback only for other types.
         # The fallback raises BadMessage, except that it accepts an integer for a float.
-        wire, read, fallback = _READ[shape.of if shape.kind is Kind.SCALAR else bytes]
-        return f"({read.format(expression)} if type({expression}) is {wire} else {fallback}({expression}))"
+        expected, conversion, fallback = _READ[shape.of if shape.kind is Kind.SCALAR else bytes]
+        return f"({conversion.format(expression)} if type({expression}) is {expected} else {fallback}({expression}))"
     if shape.kind is Kind.ANY:
         return f"_any({expression})"
     if shape.kind is Kind.RECORD:
@@ -474,7 +482,7 @@ def _read_map(value: object) -> dict[object, object]:
 def _decode_untyped(value: object, room: int = DEPTH_MAX) -> object:
     """
     Convert a decoded msgpack value that has no declared type. Bytes become text if they are valid UTF-8, because the
-    old msgpack does not distinguish the two.
+    old msgpack does not distinguish the two. A value of one of msgpack's extension types raises L{BadMessage}.
 
     @param room: how many more levels of nesting are allowed.
     """

@@ -5,6 +5,11 @@ The I{router} knows the servers and the order in which to use them. It I{suspect
 call I{stalls} if its connection is silent for too long: its Deferred then fails with L{CallStalled}, but the call goes
 on, and the error's attribute C{response} is a Deferred of its later outcome.
 
+A request's I{destination} is the other datacenter that it names, or else its method. A local server I{has no path} if
+it cannot pass a request on to the leader or to that datacenter. The router then chooses another local server for that
+destination, the I{alternative}. The variable C{framed} says that a server supports txconsul's own (I{typed}) encoding,
+and its own framing for bodies of up to L{BODY_BYTES_MAX}. Other calls use Consul's protocol.
+
 Source: docs/internals/wire/rpc.md, section 4.
 """
 
@@ -110,7 +115,7 @@ class Forwarder:
     @ivar call_timeout: timeout in seconds for calls that are not blocking queries; it may be changed.
     @ivar results: the last results of reads, which servers need not send again.
     @ivar is_stopping: the agent stops, so requests do not wait for suspected servers.
-    @ivar has_token: returns whether this server has cached a token of the primary datacenter.
+    @ivar has_token: returns whether this server has cached the primary datacenter's token with the given secret.
     """
 
     def __init__(
@@ -137,14 +142,18 @@ class Forwarder:
         Create a forwarder that chooses servers with C{router}, and sends its calls through C{calls}.
 
         @param peer_of: converts one of the router's servers to the L{Peer} that C{calls} takes.
-        @param leader_address: returns the address of the leader's Raft; empty if there is no leader.
+        @param leader_address: returns the leader's Raft address; empty if there is no leader.
         @param snapshots: without it, snapshots can be saved and restored at the leader only.
-        @param call_by_grpc: for the methods that Consul's servers offer only by gRPC; see
-            L{txconsul.rpc_api.grpc_calls.GRPCCalls.call}.
+        @param call_by_grpc: calls a method that Consul's servers offer only by gRPC. It gets the peer, the method's
+            name, the request, the token and the timeout.
         @param hold_timeout: seconds for which a server may hold a request while it has no leader.
-        @param do_long: runs long work in steps, as L{txconsul.scheduling.time_slices.TimeSlicer.result};
-            without it, long replies are decoded at once.
-        @param count_rows: called with the number of rows that were added to a long cached result.
+        @param default_query_time: seconds that a blocking query waits by default.
+        @param max_query_time: seconds that a blocking query waits at most.
+        @param do_long: runs the steps that decode a long reply, and returns their result or a Deferred of it. The
+            default runs them all at once.
+        @param budget: the memory limit of the agent's caches, towards which C{results} counts.
+        @param count_rows: called with the number of rows that were added to a long result in C{results}, because the
+            garbage collector does not count these objects itself.
         @param on_plain_call: called with the Deferred and the server of each call that is not a blocking query, so that
             slow servers are noticed.
         @param on_old_response: called with a server that knows a leader, but has served a stale read from a state that
@@ -192,7 +201,7 @@ class Forwarder:
         router = self._router
         try:
             server = self._choose_server(where, method, request)
-        except errors.DatacenterUnreachable:
+        except errors.DatacenterUnreachable:  # all servers of the other datacenter are suspected
             if not self._may_wait(method, request, context):
                 raise
             waiting = self._remote_request(method, request, context, router.seconds())
@@ -201,15 +210,15 @@ class Forwarder:
         else:
             response = self._send_to(server, method, request, context)
             if where is _DATACENTER:
-                response.addErrback(self._try_others, server, method, request, context, router.seconds())
+                response.addErrback(self._try_other_remotes, server, method, request, context, router.seconds())
             options = getattr(request, "options", None)
             if options is not None and options.allow_stale:
-                response.addCallback(self._check_age, server)
+                response.addCallback(self._check_age, server)  # reports a server whose state is far behind the leader's
             if options is None or options.min_query_index <= 0:
-                self._on_plain_call(response, server)
-            elif where is _SERVER:
+                self._on_plain_call(response, server)  # not a blocking query, so its duration shows a slow server
+            elif where is _SERVER:  # a blocking query goes on at another local server if this one has no path
                 response.addErrback(self._try_alternative, {server.name}, method, request, context, router.seconds())
-        if context.token in ("", ANONYMOUS_SECRET):
+        if context.token in ("", ANONYMOUS_SECRET):  # the anonymous token must not learn that ACLs have hidden rows
             response.addCallback(_without_filtered_flag)
         return response
 
@@ -219,26 +228,31 @@ class Forwarder:
         return response
 
     def resume_waiting(self) -> Steps[None]:
-        """Continue the requests that wait for another datacenter, after the state of its servers changed."""
+        """Let each request that waits for another datacenter try again or fail, after a change among the servers."""
         for remote_request in [*self._waiting]:
             remote_request.resume()
             yield
 
-    def _try_others(
+    def _try_other_remotes(
         self, failure: Failure, server: RoutableServer, method: str, request: Any, context: Context, started: float
     ) -> object:
         """
         Continue a request at the other servers of a remote datacenter, after the first has failed or stayed silent.
+
+        @param started: when the request began.
+        @return: a Deferred of the response, or C{failure} itself if that is no error of txconsul, such as a
+            cancellation.
         """
         if not isinstance(failure.value, errors.TxconsulError | CallStalled):
             return failure
         remote_request = self._remote_request(method, request, context, started)
-        remote_request.on_failure(failure, server)
+        remote_request.on_failure(failure, server)  # decides whether and where to send the request again
         return remote_request.response
 
     def _remote_request(self, method: str, request: Any, context: Context, started: float) -> RemoteRequest:
         """
-        Return a L{RemoteRequest}, which tries the servers of another datacenter in turn.
+        Return a L{RemoteRequest}, which tries the servers of another datacenter in turn. The caller starts it, with its
+        C{on_failure} or C{wait}.
 
         @param started: when the request began. A repeated blocking query waits only for the rest of its time.
         """
@@ -254,7 +268,7 @@ class Forwarder:
             self._router,
             request.datacenter,
             send,
-            self._waiting,
+            self._waiting,  # it adds itself to these while it waits for a server
             reads=is_read(METHODS[method], request),
             blocks=blocks,
             may_wait=partial(self._may_wait, method, request, context),
@@ -288,6 +302,7 @@ class Forwarder:
         datacenter is down.
 
         @param tried: the names of the servers that have had the query.
+        @param started: when the query began.
         """
         # If the server had no path, _on_failure has already made the router choose an alternative.
         server = self._router.alternatives.get(self._destination(method, request))
@@ -303,8 +318,9 @@ class Forwarder:
     ) -> Deferred[Any]:
         """Send a blocking query to another server, with the wait time that is left since C{started}."""
         wait = bounded_seconds(request.options.max_query_time, self._default_query_time, self._max_query_time)
-        left = max(1, round((started + wait - self._router.seconds()) * SECOND))
+        left = max(1, round((started + wait - self._router.seconds()) * SECOND))  # in ns; 0 would mean the default
         shorter = replace(request, options=replace(request.options, max_query_time=left))
+        # The context is a new one, because a Relayed context would send the original bytes, with the full wait time.
         return self._send_to(server, method, shorter, Context(token=context.token, source=context.source))
 
     def _destination(self, method: str, request: Any) -> CallDestination:
@@ -324,12 +340,12 @@ class Forwarder:
             self._last = server, self._peer_of(server)
         peer, framed = self._last[1], FEATURE in server.flags
         rpc_method = CALLED.get(method)
-        if rpc_method is None:  # the method is not an RPC call
+        if rpc_method is None:  # the method is not an RPC call, but may save or restore a snapshot
             snapshot_call = self._snapshot_calls.get(method)
             if snapshot_call is None:
                 raise errors.NoLeader()  # only the leader itself can serve it
             sized = SIZED_SNAPSHOTS in server.flags  # the server needs no half-close to find an archive's end
-            archive = request.archive
+            archive = request.archive  # the file to restore; None when saving
             position = 0 if archive is None else archive.tell()
             sent = self._run_outside_pool(
                 server, method, request, partial(snapshot_call, peer, request, context.token, sized)
@@ -337,27 +353,30 @@ class Forwarder:
             return sent if archive is None else sent.addErrback(_rewind, archive, position)
         if not framed and self._call_by_grpc is not None and method in _BY_GRPC:
             return self._send_by_grpc(server, method, request, context)
-        name, read = rpc_method.wire_name, None
+        name, pending_read = rpc_method.wire_name, None
         if type(context) is Relayed:
             # Another agent has sent the request, so its bytes are passed on. A body in txconsul's encoding (`typed`) is
             # converted to Consul's if the server does not support the former, or if the body is too long for a frame.
             name, body = context.method, context.body
             if context.typed and not (framed and len(body) <= BODY_BYTES_MAX):
                 form = SERVED[name].request
-                body = form.encode(*form.decode_typed(body)[:2])
+                decoded, token, _ = form.decode_typed(body)
+                body = form.encode(decoded, token)
         elif framed:
+            if reply_form := cached_reply(method):  # this agent caches the method's results
+                pending_read = self.results.start(reply_form, method, request, context.token)
             # The validator identifies the last result that this agent has, so the server can leave out unchanged parts.
-            if reply := cached_reply(method):
-                read = self.results.start(reply, method, request, context.token)
-            body = rpc_method.request.encode_typed(request, context.token, b"" if read is None else read.validator)
+            validator = b"" if pending_read is None else pending_read.validator
+            body = rpc_method.request.encode_typed(request, context.token, validator)
         else:
             body = rpc_method.request.encode(request, context.token)
         timeout, options = self._timeout(request), getattr(request, "options", None)
         blocks = options is not None and options.min_query_index > 0 and is_read(METHODS[method], request)
         response = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX, blocks)
-        decode, arguments = _raw_reply if type(context) is Relayed else self._decode_reply, (rpc_method, request, read)
+        decode = _raw_reply if type(context) is Relayed else self._decode_reply  # a relayed reply stays encoded
+        arguments = (rpc_method, request, pending_read)
         response.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
-        if not framed and method == transfer_leader.name:
+        if not framed and method == transfer_leader.name:  # Consul offers a leadership transfer only by gRPC
             response.addErrback(self._transfer_by_grpc, server, request, context)
         return response
 
@@ -368,9 +387,9 @@ class Forwarder:
         Handle the error of an RPC call, especially L{CallStalled}, which means that the server is silent but may still
         respond.
 
-        If that server is in this datacenter, a write goes on waiting. A read fails, so that the door repeats it: only
-        the door knows whether this server has become the leader. For another datacenter, the caller gets the
-        L{CallStalled}, and can try another server.
+        If that server is in this datacenter, a write goes on waiting. A read fails as if its connection were lost, so
+        that the door repeats it: only the door knows whether this agent has meanwhile become the leader itself. For
+        another datacenter, the caller gets the L{CallStalled}, and can try another server.
 
         @param decode: decodes the reply if it still comes.
         @param arguments: what C{decode} gets after the reply's body. The first two are the L{RPCMethod} and the
@@ -383,6 +402,7 @@ class Forwarder:
         is_remote = server.datacenter != self._router.datacenter
         if not is_remote and is_read(METHODS[method], request):
             _discard(late_reply)
+            # An agent that gets this text recognizes a CallLost by the ending "EOF".
             lost = Failure(errors.CallLost("the server does not respond: EOF"))
             return self._on_failure(lost, server, method, request)
         late_reply.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
@@ -396,7 +416,7 @@ class Forwarder:
         its result.
 
         A server of another datacenter is pinged meanwhile, to notice if it goes silent. A write begins only after that
-        server has answered a ping, so that another server can still get the write if it does not.
+        server has answered a ping, so that the write can still go to another server if the ping fails.
 
         @param start: begins the operation.
         """
@@ -418,7 +438,7 @@ class Forwarder:
 
         if is_read(METHODS[method], request):
             return run().addErrback(on_failure)
-        ping = self._call_once(server, CALLED[status.ping.name], DCSpecificRequest(), "")
+        ping = self._call_once(server, CALLED[status.ping.name], DCSpecificRequest(), token="")
         return ping.addCallbacks(run, _raise_not_sent).addErrback(on_failure)
 
     def _send_by_grpc(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[object]:
@@ -458,6 +478,7 @@ class Forwarder:
         return response.addCallback(self._decode_reply, rpc_method, request)
 
     def _call_once(self, server: RoutableServer, rpc_method: RPCMethod, request: Record, token: str) -> Deferred[bytes]:
+        """Send one RPC call, and return a Deferred of the encoded reply. Its errors are not translated."""
         peer, framed = self._peer_of(server), FEATURE in server.flags
         body = (rpc_method.request.encode_typed if framed else rpc_method.request.encode)(request, token)
         return self._calls.call(
@@ -470,7 +491,8 @@ class Forwarder:
         """
         Decode the reply of an RPC call. A long reply is decoded in time slices, and the result is then a Deferred.
 
-        @param read: set if this agent has cached an earlier result, whose unchanged parts the server may have left out.
+        @param read: set if this agent caches the method's results. A reply that starts with L{CHUNKS_MARK} may leave
+            out the parts that have not changed since the cached result, and C{read.decode} adds them.
         """
         form = rpc_method.reply
         try:
@@ -493,6 +515,7 @@ class Forwarder:
             # There is an alternative if the usual server has failed to pass such a request on.
             if router.alternatives and (alternative := router.alternatives.get(self._destination(method, request))):
                 return alternative
+            # reader() prefers a server that can serve the read from its own state, and local() prefers a voter.
             return router.reader(request.options.allow_stale) if METHODS[method].reads_state else router.local()
         if where is _DATACENTER:
             server = router.remote_server(request.datacenter)
@@ -502,9 +525,10 @@ class Forwarder:
         if not address:
             raise errors.NoLeader()
         leader = router.at(address)
-        if leader is None:
+        if leader is None:  # Raft knows the leader, but gossip does not
             raise errors.LeaderNotTracked()
-        if leader.name in router.own:  # it does not serve as the leader yet, or has the former address of the leader
+        if leader.name in router.own:
+            # That is this server. Either it does not serve as the leader yet, or it has the leader's former address.
             raise errors.NoLeader()
         if router.suspected and router.is_suspected(leader):
             raise errors.ServerUnreachable(f"{errors.ServerUnreachable.text}: the leader {address} does not respond")
@@ -512,8 +536,8 @@ class Forwarder:
 
     def _timeout(self, request: Record) -> float:
         """
-        Return a call's timeout in seconds. For a blocking query, that is its wait time plus the time for which a server
-        may hold a request while it has no leader.
+        Return a call's timeout in seconds. For a blocking query, that is its wait time with the largest jitter, plus
+        the time for which a server may hold a request while it has no leader.
         """
         options = getattr(request, "options", None)
         if options is None or options.min_query_index <= 0:
@@ -522,8 +546,8 @@ class Forwarder:
 
     def _on_failure(self, failure: Failure, server: RoutableServer, method: str, request: Record) -> Failure:
         """
-        Return a call's error with the prefix that Consul gives it, and with a server's error text translated to the
-        matching exception class.
+        Return a call's error with the prefix that Consul gives it (L{HOP} or L{NO_CONNECTION}). An error text from the
+        server (L{errors.RemoteError}) is also translated to the matching exception class.
 
         If a local server could not pass the request on, only later calls for the same destination avoid that server.
         If a server is unreachable or cannot serve requests now, all later calls prefer another one.
@@ -532,13 +556,13 @@ class Forwarder:
         self._failures.add()
         if isinstance(error, errors.RemoteError):
             translated = error_from_message(HOP + str(error))
-            has_failed = isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost)
+            cannot_serve = isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost)
             destination = self._destination(method, request)
             # If the request is for another datacenter, the cause may lie there, and not in the local server.
-            lacks_path = is_without_path(str(translated)) or (has_failed and destination.datacenter)
+            lacks_path = is_without_path(str(translated)) or (cannot_serve and destination.datacenter)
             if lacks_path and server.datacenter == self._router.datacenter:
-                self._avoid(server, destination, translated)
-            elif has_failed:
+                self._avoid_for_destination(server, destination, translated)
+            elif cannot_serve:
                 self._skip(server, translated)
             return Failure(translated)
         if isinstance(error, errors.ServerUnreachable | errors.CallLost | errors.CallTimedOut):
@@ -556,21 +580,21 @@ class Forwarder:
         """
         router = self._router
         router.failed(server)
-        is_server = bool(router.own)
+        is_server = bool(router.own)  # own has this agent's name, if it is a server
         if not (is_server or self.is_stopping or router.is_suspected(server)) and len(router.locals()) > 1:
             self._log.info(
-                server.name,
+                server.name,  # the key by which the log limits its lines
                 "A call has failed, so the next ones go to another server: server={server.name} error={error}",
                 server=server,
                 error=error_text(error),
             )
 
-    def _avoid(self, server: RoutableServer, destination: CallDestination, error: Exception) -> None:
-        """Record that a server cannot pass requests on to a destination, so that another one is chosen."""
+    def _avoid_for_destination(self, server: RoutableServer, destination: CallDestination, error: Exception) -> None:
+        """Make the router choose an alternative to a server that has no path to a destination, and log its choice."""
         self._router.has_no_path(server, destination)
         if (other := self._router.alternatives.get(destination)) is not None:
             self._log.info(
-                server.name,
+                server.name,  # the key by which the log limits its lines
                 "A server cannot pass a request on, so the next one goes to another: server={server.name} "
                 "next={other.name} destination={destination!a} error={error}",
                 server=server,
@@ -591,8 +615,8 @@ def _discard(call: Deferred[Any]) -> None:
 
 def _raise_not_sent(failure: Failure) -> Failure:
     """
-    Turn the failure of the ping before an operation into L{errors.ServerUnreachable}. That error tells the caller that
-    the operation has not begun, and may be sent to another server.
+    Raise L{errors.ServerUnreachable} if the ping before a write has stalled, was lost or has timed out. That error
+    means that the write has not begun, and may be sent to another server. Return any other failure unchanged.
     """
     if isinstance(failure.value, CallStalled):
         _discard(failure.value.response)
@@ -604,7 +628,7 @@ def _raise_not_sent(failure: Failure) -> Failure:
 def _rewind(failure: Failure, archive: BinaryIO, position: int) -> Failure:
     """
     Seek a snapshot's archive back to C{position} after a failed attempt, so that the next attempt can send it again. If
-    the call has only stalled, this waits until it has failed.
+    the call has only stalled, it may still read the archive, so the seek happens only when it fails.
     """
     if isinstance(failure.value, CallStalled):
         failure.value.response.addErrback(_rewind, archive, position)
@@ -621,12 +645,17 @@ def _checked(decoding: Steps[object], rpc_method: RPCMethod) -> Steps[object]:
     """Run the steps that decode a reply, and raise L{errors.PeerMisbehaved} if the reply is malformed."""
     try:
         return (yield from decoding)
-    except (BadMessage, RecursionError) as error:  # a record may contain one of its own class
+    except (BadMessage, RecursionError) as error:  # records that contain their own class can nest without limit
         raise _unreadable_reply(rpc_method, error) from None
 
 
 def _without_filtered_flag(response: object) -> object:
-    """Remove the flag that results were filtered by ACLs, which the anonymous token must not see."""
+    """
+    Clear a response's flag C{hidden}, which says that ACLs have left out rows, and the copy of it in some values.
+
+    The anonymous token must not see that flag. But Consul's servers and earlier releases set it if the request has the
+    secret of that token.
+    """
     if type(response) is not ReadResponse or not response.hidden:
         return response
     value = response.value

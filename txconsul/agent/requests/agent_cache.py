@@ -88,6 +88,9 @@ class AgentCache:
     """
     Serves reads that allow it (C{options.use_cache}) from the cache, and passes on everything else.
 
+    An entry's C{request} is the tuple (method, request, context) for its fetches, and its C{index} is 0 until it has a
+    response. A waiter's C{client} is the pair (Deferred, timer). Draining the driver carries out the core's outputs.
+
     @ivar on_unavailable: called with the datacenter of each failed fetch, unless a server has refused the request.
     """
 
@@ -111,11 +114,12 @@ class AgentCache:
         Create the cache's core, and the driver that carries out its outputs.
 
         @param kinds: how responses are cached, by method.
+        @param limits: how often one entry may be fetched.
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that a blocking query waits at most.
-        @param is_proxy_token: returns whether a registered proxy uses a token. What a proxy has read with such a token
-            is never evicted.
-        @param has_expired: whether a token is known to have expired.
+        @param budget: the memory limit that all caches of the agent share.
+        @param is_proxy_token: returns whether a registered proxy uses a token. Proxies' reads with it are not evicted.
+        @param has_expired: returns whether a token is known to have expired.
         @param stored: the responses that outlast a restart; None if the agent stores none.
         """
         self._door = door
@@ -126,19 +130,19 @@ class AgentCache:
         self._budget = budget
         self._is_proxy_token = is_proxy_token
         self._has_expired = has_expired
-        self._numbers = count()
-        self._watches = ExpectedWatches(clock, budget)
+        self._numbers = count()  # for unique keys, while the caches are switched off
+        self._watches = ExpectedWatches(clock, budget)  # delays evictions between a client's blocking queries
         self._slices = TimeSlicer(clock)
-        self._proxies = ProxyData(budget, is_proxy_token)
+        self._proxies = ProxyData(budget, is_proxy_token)  # pins the data of proxies in all caches
         self._core = Cache(
             limits,
             rng,
             budget,
-            self._is_pinned,
-            lambda: self._driver.schedule_drain(),
+            is_pinned=self._is_pinned,
+            on_evicted=lambda: self._driver.schedule_drain(),
             on_proxy_use=self._proxies.review,
         )
-        self._fetches: dict[int, Deferred[object]] = {}
+        self._fetches: dict[int, Deferred[object]] = {}  # the running fetches, by their numbers
         self._stored = None
         if stored is not None:
             self._stored = EntryStorage(stored, door.call, self._is_roots, self._on_loaded)
@@ -185,8 +189,7 @@ class AgentCache:
         A prepared query can sort its result by the distance from the client's address, C{source.ip}. For such a
         request, L{read_for_client} uses one entry for all clients, and adds one per address only if the query sorts so.
 
-        @return: for a method whose responses are cached, a L{ReadResponse} with its C{cached} status, or a Deferred of
-            one.
+        @return: a L{ReadResponse} with its C{cached} status, or a Deferred of one, if the cache serves the call.
         """
         kind = self._kinds.get(method)
         if kind is None or not request.options.use_cache or self._closed:
@@ -211,9 +214,9 @@ class AgentCache:
         if not (self._budget.bytes_max or is_for_proxy or self._is_roots(method, request)):
             key = (*key[:3], next(self._numbers))  # a unique key, so that no other request shares the entry
         elif fallback_after is None and (is_for_dns or context.source == intentions.AUTHORIZE_SOURCE):
-            self._keep(key[:3], request, is_for_dns)
+            self._keep(key[:3], request, is_for_dns)  # have the responses stored on disk
         elif type(request) is ServiceSpecificRequest and request.connect and not is_for_proxy:
-            self._keep_upstream(key[:3])
+            self._keep_upstream(key[:3])  # the same for a mesh-native service that looks up an upstream
         cached = self._core.ask(
             key,
             kind,
@@ -224,22 +227,18 @@ class AgentCache:
             is_for_proxy,
         )
         if type(cached) is CachedResponse:
-            if not kind.refreshes:  # the core may have scheduled a fetch to replace an outdated response
+            if not kind.refreshes:  # not refreshed in the background, so the core may have scheduled a fetch now
                 self._driver.schedule_drain()
             return _cached_response(cached)
         assert isinstance(cached, WaitingRequest)
-        entry = cached.entry
-        if entry.on_removed is None:  # only a new entry lacks this callback
-            self._on_new_entry(entry)
+        if cached.entry.on_removed is None:  # only a new entry lacks this callback
+            self._on_new_entry(cached.entry)
         waiting = self._wait(cached, options, fallback_after)
         self._driver.drain()
         return waiting
 
     def keep_for(self, service_id: str, token: str, method: str, request: ReadRequest) -> None:
-        """
-        Record that the local service C{service_id} needs a read, as a proxy needs the reads for its configuration. The
-        latest response to that read is then stored on disk for as long as the service is registered.
-        """
+        """Store the latest response to a read on disk, for as long as the local service C{service_id} is registered."""
         if self._stored is not None and method in self._kinds:
             key = self._key(method, request, token)
             if self._stored.responses.add_owner(service_id, key):  # true if newly needed, and not yet on disk
@@ -253,7 +252,7 @@ class AgentCache:
     def release(self, token: str, method: str, request: ReadRequest) -> None:
         """
         Remove the entry of a read that a proxy no longer needs, so that it is no longer refreshed. The entry stays if
-        DNS or a waiting request needs it, if all tokens share it, or while no server responds.
+        DNS or a waiting request needs it, if all tokens share it, or while no server responds (C{lost_at} is set).
         """
         if method not in self._kinds:
             return
@@ -280,7 +279,7 @@ class AgentCache:
         @param calls: the reads, each as a method's name and its request record.
         @param callback: called in the turn of the change. It must not raise.
         @param token: the token with which the reads were made.
-        @return: a function that cancels the watch, or None if one of the reads cannot be watched.
+        @return: a function that cancels the watch, or None if a read cannot be watched (e.g. it is not cached yet).
         """
         keys: list[Hashable] = []
         uncached: list[tuple[str, object]] = []
@@ -306,7 +305,7 @@ class AgentCache:
         return self._door.watch_token(token, callback)
 
     def close(self) -> None:
-        """Drop all entries and respond to all waiting clients, because the agent stops."""
+        """Drop all entries, because the agent stops. Waiting requests get the cached response, or else an error."""
         self._closed = True
         self._core.clear(NoCachedResponse(), self._clock.seconds())
         self._driver.drain()
@@ -325,7 +324,8 @@ class AgentCache:
     def _is_pinned(self, entry: CacheEntry) -> bool:
         """
         Return whether an entry must not be evicted. A proxy's data and the CA's roots are needed while no server
-        responds. A streamed response stays, within limits, while its watching client is expected to ask again.
+        responds. A response from a subscription (C{streamed}) stays while there is room and its client is expected to
+        repeat a blocking query, which would otherwise need all instances from a server again.
         """
         if entry.is_for_proxy and self._is_proxy_token(entry.request[2].token):
             return True
@@ -338,11 +338,11 @@ class AgentCache:
         """Return whether a request asks for the CA's root certificates, and names nothing but a datacenter."""
         if method != ca.roots.name:
             return False
-        # The entry of such a request is never evicted. Variants do not count, since clients can make any number.
+        # Such an entry is never evicted. With other fields, such as a filter, clients could create any number of them.
         return self._key(method, request, "") == self._key(method, type(request)(datacenter=request.datacenter), "")
 
     def _on_new_entry(self, entry: CacheEntry) -> None:
-        """Watch the token of a new entry for changed permissions, and tell the storage on disk about the entry."""
+        """Watch the token of a new entry for changed permissions, and load the entry's response if it is on disk."""
         token = entry.request[2].token
         unwatch = self._door.watch_token(token, partial(self._on_token_changed, entry)) if entry.kind.by_token else None
         entry.on_removed = partial(self._on_removed, entry, unwatch)
@@ -350,7 +350,7 @@ class AgentCache:
             self._stored.on_added(entry)
 
     def _on_removed(self, entry: CacheEntry, unwatch: Callable[[], None] | None) -> None:
-        """Stop watching the token of a removed entry, and tell the storage on disk about the removal."""
+        """Stop watching a removed entry's token. Unless the cache is closed, mark its response on disk as outdated."""
         if unwatch is not None:
             unwatch()
         if self._stored is not None:
@@ -362,7 +362,8 @@ class AgentCache:
         """Mark a request of DNS or of C{/v1/agent/connect/authorize}, so that its responses are stored on disk."""
         if self._stored is not None:
             responses = self._stored.responses
-            if responses.add_dns_request(key) if is_for_dns else responses.add_authorization(key, request):
+            is_new_need = responses.add_dns_request(key) if is_for_dns else responses.add_authorization(key, request)
+            if is_new_need:
                 self._refetch_for_storing(key)
 
     def _keep_upstream(self, key: ResponseKey) -> None:
@@ -373,15 +374,15 @@ class AgentCache:
     def _refetch_for_storing(self, key: Hashable) -> None:
         """Fetch an entry again if it already has a server's response, since only a fetch writes a response to disk."""
         entry = self._core.entry(key)
-        if entry is not None and entry.index and not entry.is_stored:
+        if entry is not None and entry.index and not entry.is_stored:  # is_stored: its response was loaded from disk
             self._refetch(entry)
 
     def _on_loaded(self, entry: CacheEntry, loaded: Loaded) -> None:
-        """Give the core the response that was read from disk for an entry, or tell it that there is none."""
+        """Give the core an entry's response from disk, or None if there is none, to serve until a server responds."""
         stored, size = None, 0
         if loaded is not None:
             response, size = self._with_view(entry, loaded[0])
-            stored = CachedResponse(response.index, response, True, loaded[1])
+            stored = CachedResponse(response.index, response, hit=True, age=loaded[1])
         self._core.on_stored(entry, stored, size, self._clock.seconds())
         self._driver.drain()
 
@@ -410,15 +411,15 @@ class AgentCache:
     ) -> Deferred[ReadResponse[object]]:
         """
         Start the timeout of a request that waits for its entry, and return the Deferred of its response. The wait is
-        short if a restore of a snapshot has lowered the entry's index below the request's, if the caller has a
-        fallback, or if the entry has an outdated response that the request can get instead.
+        short if a restore of a snapshot has lowered the entry's index below the request's (L{limit_wait}), if the
+        caller has another response to fall back on, or if the entry has an outdated response that the request can get.
         """
         seconds = FIRST_VALUE_SECONDS
         if options.min_query_index:
             seconds = bounded_seconds(options.max_query_time, self._default_query_time, self._max_query_time)
         seconds = limit_wait(seconds, options.min_query_index, waiter.entry.index, waiter.entry.peak_index)
         if fallback_after is not None:
-            seconds = 0.0 if waiter.entry.failures else fallback_after
+            seconds = 0.0 if waiter.entry.failures else fallback_after  # no wait if the last fetch has failed
         elif waiter.entry.index and has_default_age(waiter.entry.kind, options):
             seconds = REVALIDATION_SECONDS
         done: Deferred[ReadResponse[object]] = Deferred(lambda _: self._on_cancel(waiter))
@@ -431,7 +432,7 @@ class AgentCache:
 
     def _on_timeout(self, waiter: WaitingRequest) -> None:
         """Respond to a request whose wait is over with the cached response, or fail it if there is none."""
-        waiter.client = (waiter.client[0], None)  # the timer refers to the waiter
+        waiter.client = (waiter.client[0], None)  # drop the timer, which is in a reference cycle with the waiter
         cached = self._core.on_timeout(waiter, self._clock.seconds())
         if cached is None:
             waiter.client[0].errback(NoCachedResponse())
@@ -454,7 +455,7 @@ class AgentCache:
     def _fetch(self, fetch: Fetch) -> None:
         """Send the read that fills or refreshes an entry. It is a blocking query if the core has given an index."""
         method, request, context = fetch.entry.request
-        seconds = SHORT_FETCH_SECONDS if fetch.is_short else FETCH_SECONDS
+        seconds = SHORT_FETCH_SECONDS if fetch.is_short else FETCH_SECONDS  # short after a change of permissions
         options = QueryOptions(
             # A cached response may be behind the leader anyway, so any server may respond.
             allow_stale=True,
@@ -467,7 +468,7 @@ class AgentCache:
             if self._stored is None:
                 response = self._door.call(method, request, context)
             else:
-                response = self._stored.fetch(fetch.entry, request)
+                response = self._stored.fetch(fetch.entry, request)  # calls the door, and updates the copy on disk
         except TxconsulError as error:
             self._on_fetch_failed(Failure(error), fetch)
             return
@@ -476,14 +477,14 @@ class AgentCache:
             return
         self._fetches[fetch.number] = response
         response.addBoth(self._end_fetch, fetch)
-        response.addCallbacks(self._on_fetched, self._on_fetch_failed, (fetch,), {}, (fetch,))
+        response.addCallbacks(self._on_fetched, self._on_fetch_failed, callbackArgs=(fetch,), errbackArgs=(fetch,))
 
     def _end_fetch(self, result: object, fetch: Fetch) -> object:
         self._fetches.pop(fetch.number, None)
         return result
 
     def _with_view(self, entry: CacheEntry, response: ReadResponse[object]) -> tuple[ReadResponse[object], int]:
-        """Return a response as it is cached, and its size. A collection gets a L{View} to share its JSON."""
+        """Return the response to cache, and its size. A collection gets a L{View}, so that clients share its JSON."""
         if response.streamed:  # it is from a subscription of HealthStreams, which already counts its size
             return response, 0
         view, size = None, memory_size(response.value) if response.view is None else response.view.size
@@ -493,45 +494,44 @@ class AgentCache:
         return msgspec.structs.replace(response, view=view), size
 
     def _on_fetched(self, result: object, fetch: Fetch) -> None:
-        """Pass a fetched response to the core, which stores it and decides which waiting requests get it."""
+        """Pass a fetched response to the core, which caches it and decides which waiting requests get it."""
         response, size = self._with_view(fetch.entry, as_response(result))
         entry, now = fetch.entry, self._clock.seconds()
         # Changed permissions or a restore of a snapshot can change a response without changing its index.
         before = entry.value
         is_changed = isinstance(before, ReadResponse) and _is_amended(before, response)
+        # For a method with poll_seconds, the core delays the next fetch if only the index has changed.
         if entry.kind.poll_seconds and isinstance(before, ReadResponse) and before.value == response.value:
-            self._core.on_same_value(entry, fetch.number, response.index)  # may delay the next fetch
+            self._core.on_same_value(entry, fetch.number, response.index)
         self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
         self._driver.drain()
 
     def _on_growth(self, entry_ref: ref[CacheEntry], view: View, added: int) -> None:
         """
-        Count the bytes of a new rendering, such as JSON, towards the size of its entry. The reference to the entry is
-        weak, because a reference cycle would never be freed once the garbage collector has frozen it.
+        Add the bytes of a view's new rendering, such as JSON, to the size of an entry if that still has the view. The
+        reference to the entry is weak, because a reference cycle would never be freed after C{gc.freeze}.
         """
         entry = entry_ref()
         if entry is not None and isinstance(entry.value, ReadResponse) and entry.value.view is view:
             self._core.on_growth(entry, entry.value, added)
 
     def _on_fetch_failed(self, failure: Failure, fetch: Fetch) -> None:
-        """Pass a fetch's error to the core. Unless it is a refusal, report that the servers may be unavailable."""
-        error = failure.value
-        if fetch.entry.fetch != fetch.number:
-            return  # this fetch was replaced
+        """Pass a fetch's error to the core. Unless a server has refused the request, also call C{on_unavailable}."""
+        error, entry = failure.value, fetch.entry
+        if entry.fetch != fetch.number:
+            return  # this fetch was cancelled or replaced
         if not isinstance(error, TxconsulError):
-            self._log.failure("a fetch failed: {method}", failure, method=fetch.entry.request[0])
+            self._log.failure("a fetch failed: {method}", failure, method=entry.request[0])
             error = TxconsulError()
-        if not is_refusal(error, fetch.entry):
-            self.on_unavailable(getattr(fetch.entry.request[1], "datacenter", ""))
-        last = fetch.entry.value
-        if isinstance(last, ReadResponse) and last.streamed and not fetch.entry.failures:
+        if not is_refusal(error, entry):
+            self.on_unavailable(getattr(entry.request[1], "datacenter", ""))
+        last = entry.value
+        if isinstance(last, ReadResponse) and last.streamed and not entry.failures:  # only at the first failure
             # The subscription that counted the size of this response has ended, so the entry counts it from now on.
             assert last.view is not None
-            last.view.on_growth = partial(self._on_growth, ref(fetch.entry))
-            self._core.on_growth(fetch.entry, last, memory_size(last.value) + last.view.size)
-        self._core.on_fetch_failed(
-            fetch.entry, fetch.number, error, is_refusal(error, fetch.entry), self._clock.seconds()
-        )
+            last.view.on_growth = partial(self._on_growth, ref(entry))
+            self._core.on_growth(entry, last, memory_size(last.value) + last.view.size)
+        self._core.on_fetch_failed(entry, fetch.number, error, is_refusal(error, entry), self._clock.seconds())
         self._driver.drain()
 
     def _cancel_fetch(self, output: CancelFetch) -> None:
@@ -543,7 +543,7 @@ class AgentCache:
         for waiter in output.waiters:
             done, timer = waiter.client
             cancel(timer)
-            if not done.called:  # the client's time was up, or it cancelled, meanwhile
+            if not done.called:  # it has fired if the request has timed out or was cancelled meanwhile
                 done.callback(response)
 
     def _deliver_error(self, output: DeliverError) -> None:
@@ -551,7 +551,7 @@ class AgentCache:
         for waiter in output.waiters:
             done, timer = waiter.client
             cancel(timer)
-            if not done.called:
+            if not done.called:  # it has fired if the request has timed out or was cancelled meanwhile
                 done.errback(output.error)
 
     def _notify_watchers(self, changed: Changed) -> None:
@@ -560,13 +560,13 @@ class AgentCache:
 
 
 class _Watcher:
-    """A callback for the first change of several responses."""
+    """Calls C{callback} once, when the first of the cache entries with the given C{keys} changes."""
 
     def __init__(self, core: Cache, keys: list[Hashable], callback: Callable[[], object]) -> None:
         self._core = core
         self._keys = keys
         self._callback: Callable[[], object] | None = callback
-        self.stop_uncached: Callable[[], None] | None = None
+        self.stop_uncached: Callable[[], None] | None = None  # cancels the door's watch of any uncached reads
 
     def __call__(self) -> None:
         """Stop watching and call the callback, unless that has happened already."""
@@ -576,7 +576,7 @@ class _Watcher:
             callback()
 
     def stop(self) -> None:
-        """Cancel the callback."""
+        """Stop watching the cache entries and the uncached reads, without calling the callback."""
         self._callback = None
         for key in self._keys:
             self._core.unwatch(key, self)
@@ -585,7 +585,7 @@ class _Watcher:
 
 
 def _is_amended(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
-    """Return whether a response differs from the previous one, although both have the same index."""
+    """Return whether a response has the previous index, but differs in its value or in whether ACLs hid rows."""
     if before.index != response.index:
         return False
     return before.hidden != response.hidden or (before.value is not response.value and before.value != response.value)

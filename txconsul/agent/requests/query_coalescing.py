@@ -2,7 +2,8 @@
 Merges equal blocking queries, so that many clients that wait for the same change cost one call to a server.
 
 This is between the door and the forwarder, so that everything the door promises still holds: consistency,
-tokens, errors and retries. L{txconsul.caching.single_flight} decides which call serves which clients.
+tokens, errors and retries. The core, L{txconsul.caching.single_flight}, decides which call serves which clients. A
+I{waiter} is the core's object for one client's query. Draining the driver carries out the core's outputs.
 """
 
 from __future__ import annotations
@@ -63,8 +64,10 @@ class QueryCoalescer:
         """
         Create the core that decides which queries share a call, and the driver that carries out its outputs.
 
+        @param forwarder: the next forwarder, which sends the calls.
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that a blocking query waits at most.
+        @param budget: the memory limit of the agent's caches, which the views of shared responses need.
         """
         self._forwarder = forwarder
         self._clock = clock
@@ -72,8 +75,8 @@ class QueryCoalescer:
         self._max_query_time = max_query_time
         self._budget = budget or Budget()
         self._core = SingleFlight()
-        self._deadlines = CallDeadlines(clock)
-        self._calls: dict[SendQuery, Deferred[ReadResponse[object]]] = {}
+        self._deadlines = CallDeadlines(clock)  # the timeouts of the waiting clients
+        self._calls: dict[SendQuery, Deferred[ReadResponse[object]]] = {}  # the running shared calls
         self._slices = TimeSlicer(clock)
         self._driver = Driver(
             self._core,
@@ -89,7 +92,8 @@ class QueryCoalescer:
     def send(self, where: NextHop, method: str, request: Any, context: Context) -> Deferred[object]:
         """
         Send a request, and return a Deferred of its response. A blocking query shares its call with all others that
-        differ only in their index and wait time. Any other request goes straight to the next forwarder.
+        differ only in their index and wait time. Any other request, and one that another agent has sent (L{Relayed}),
+        goes straight to the next forwarder.
         """
         if type(METHODS.get(method)) is not Read or not request.options.min_query_index or type(context) is Relayed:
             return self._forwarder.send(where, method, request, context)
@@ -100,7 +104,8 @@ class QueryCoalescer:
         key = (where, method, request_bytes(shared_request), context.token)
         waiter = self._core.ask(key, (where, method, shared_request, context), options.min_query_index, now + wait)
         waiter.client = client = _Client(self, waiter)
-        # A server lengthens the wait by a random amount. The client's timeout includes the largest such amount.
+        # A shared call may wait longer than this client wants to, so the client has a timeout of its own. That timeout
+        # includes the largest jitter that a server adds to a wait.
         self._deadlines.add(client, blocking_seconds(options, self._default_query_time, self._max_query_time))
         self._driver.schedule_drain()
         return client.response
@@ -125,8 +130,9 @@ class QueryCoalescer:
     def _send_query(self, query: SendQuery) -> None:
         """
         Send the shared call that the core has asked for, with the index and the wait time that the core has chosen.
+        Without an index, the call does not block: the core wants the current response at once.
         """
-        where, method, request, context = query.query.request
+        where, method, request, context = query.query.request  # the request has no index or wait time yet
         if query.min_index:
             seconds = max(query.until - self._clock.seconds(), _SECONDS_MIN)
             options = replace(request.options, min_query_index=query.min_index, max_query_time=int(seconds * SECOND))
@@ -145,12 +151,13 @@ class QueryCoalescer:
     def _deliver(self, output: DeliverShared) -> None:
         """Give a response to its waiting clients, in time slices, since there may be thousands."""
         response = output.response
-        if len(output.waiters) == 1:
+        if len(output.waiters) == 1:  # one client needs neither a view nor time slices
             for waiting in _take_deferreds(output.waiters):
                 waiting.callback(response)
             return
         if response.view is None and isinstance(response.value, list | tuple | dict):
-            # The view keeps the value's JSON, so that it is encoded once for all clients.
+            # The view keeps the value's JSON, so that it is encoded once for all clients. It is in no cache, so its
+            # growth is not counted.
             response = replace(response, view=View(response.value, lambda view, size: None, self._budget))
 
         def steps() -> Steps[None]:
@@ -163,7 +170,7 @@ class QueryCoalescer:
     def _deliver_error(self, output: DeliverSharedError) -> None:
         """Pass the error of a shared call to its waiting clients, in time slices."""
         error, waiters = output.failure.value, output.waiters
-        drop_frames(output.failure)
+        drop_frames(output.failure)  # removes the traceback, whose frames may be in a reference cycle
 
         def steps() -> Steps[None]:
             for waiting in _take_deferreds(waiters):
@@ -216,7 +223,7 @@ class _Client:
 
 
 def _take_deferreds(waiters: Iterable[WaitingQuery]) -> Iterator[Deferred[object]]:
-    """Detach and yield the Deferreds of the clients that have not cancelled meanwhile."""
+    """Take each waiter's client from it, and yield that client's Deferred. A cancelled waiter has no client."""
     for waiter in waiters:
         client, waiter.client = waiter.client, None  # breaks a reference cycle
         if client is not None:

@@ -66,7 +66,12 @@ _log = Logger("txconsul.cache")
 
 
 class HealthStreams(Service):
-    """A L{RequestForwarder} in front of another one, which gets every request that no subscription serves."""
+    """
+    A L{RequestForwarder} in front of another one, which gets every request that no subscription serves.
+
+    The subscriptions are in a cache, which may evict unused ones when the agent's caches together exceed their memory
+    I{budget}. The gRPC modules are imported only for the first subscription, and C{_connections} is None until then.
+    """
 
     jobs = NoJob("it works for requests, which get its errors")
 
@@ -87,6 +92,8 @@ class HealthStreams(Service):
         Start without subscriptions or connections.
 
         @param forwarder: gets the requests that no subscription serves.
+        @param router: knows the servers at which to subscribe.
+        @param dialer: opens the connections to those servers.
         @param importer: the thread that imports the modules for gRPC, at the first subscription.
         """
         self._budget = budget
@@ -97,19 +104,19 @@ class HealthStreams(Service):
         self._connection_arguments = (router, dialer, clock, metrics)
         self._connections: Connections | None = None
         self._is_importing = False
-        self._paused_until = 0.0
+        self._paused_until = 0.0  # after a failed import, no subscription is created before this time
         self._is_stopped = False
         self._subscriptions: SizedCache[tuple[ServiceSpecificRequest, str], Subscription] = SizedCache(
             "subscriptions", budget, is_in_use=self._is_in_use, on_evicted=Subscription.close
         )
         #: The subscription that a request is about to use.
         self._newest: Subscription | None = None
-        self._watches = ExpectedWatches(clock, budget)
+        self._watches = ExpectedWatches(clock, budget)  # delays evictions between a client's blocking queries
         self._release_alarm = Alarm(clock, self._release)
-        self._released: dict[Subscription, None] = {}
+        self._released: dict[Subscription, None] = {}  # became idle while the budget was exceeded
         self._close_idle_alarm = Alarm(clock, self._close_idle)
-        self._searched_at = 0.0
-        self._shared = Shared(
+        self._searched_at = 0.0  # when _close_idle last ran
+        self._shared = Shared(  # what every subscription gets from this service
             clock=clock,
             rng=rng,
             slices=TimeSlicer(clock),
@@ -127,8 +134,8 @@ class HealthStreams(Service):
 
     def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
         """
-        Serve a blocking or cached health query from a subscription if possible. Pass any other request to the next
-        forwarder.
+        Serve a query for a service's health from a subscription if possible, provided that it is a blocking query or
+        comes from the agent cache. Pass any other request to the next forwarder.
         """
         if method == _HEALTH and isinstance(request, ServiceSpecificRequest):
             is_cache = context.source == CACHE_SOURCE
@@ -189,8 +196,8 @@ class HealthStreams(Service):
 
         The first subscription starts the import of the gRPC modules in a thread, and connects after that.
 
-        @return: None if no subscription can be created now: there are too many, the import has failed, or the agent
-            stops.
+        @return: None if no subscription can be created now: there are too many, the import has recently failed, or the
+            agent stops.
         """
         key = subscription_key(request, request.datacenter or self._configuration.datacenter, token)
         subscription = self._subscriptions.get(key)
@@ -202,17 +209,17 @@ class HealthStreams(Service):
                 self._close_idle_alarm.start(IDLE_SECONDS)
             # put() may evict unused subscriptions. No request waits on this one yet, so _newest protects it.
             subscription = self._newest = Subscription(self._shared, key)
-            self._subscriptions.put(
-                key, subscription, SUBSCRIPTION_BYTES + 2 * (len(token) + len(request.service_name))
-            )
+            estimated_bytes = SUBSCRIPTION_BYTES + 2 * (len(token) + len(request.service_name))
+            self._subscriptions.put(key, subscription, estimated_bytes)
             self._newest = None
-            # A refused request never waits on the subscription, so nothing else would report the subscription as idle.
+            # A subscription calls _on_idle when its last request ends. But this request may be refused before it waits,
+            # for example for an invalid filter.
             self._on_idle(subscription)
         else:
             self._subscriptions.hits += 1
             self._subscriptions.touch(key)
         if self._connections is not None:
-            subscription.connect(self._connections)
+            subscription.connect(self._connections)  # does nothing if its stream is open and not due for renewal
         elif not self._is_importing:
             self._is_importing = True
             importing = self._importer.run(import_module, "txconsul.agent.streaming.connections")
@@ -228,7 +235,7 @@ class HealthStreams(Service):
             subscription.connect(self._connections)
 
     def _on_import_failed(self, failure: Failure) -> None:
-        """Close all subscriptions, and use blocking queries for L{IMPORT_RETRY_SECONDS}."""
+        """Close all subscriptions, since gRPC cannot be imported. Use blocking queries for L{IMPORT_RETRY_SECONDS}."""
         _log.failure("Streaming cannot start, so blocking queries are used", failure)
         self._is_importing, self._paused_until = False, self._clock.seconds() + IMPORT_RETRY_SECONDS
         for subscription in self._subscriptions.values():
@@ -241,9 +248,9 @@ class HealthStreams(Service):
 
     def _is_in_use(self, subscription: Subscription) -> bool:
         """
-        Return whether a subscription must not be evicted: requests wait on it, it is being created, or a watching
-        client or the agent cache has just got a response and is expected to ask again. The last reason does not count
-        while the subscriptions are at their limit.
+        Return whether a subscription must not be evicted: requests wait on it, it is being created, or it has just
+        answered a blocking query that is likely to be repeated, by a client (C{watched_at}) or by the agent cache
+        (C{refreshed_at}). The last reason does not count while the subscriptions are at their limit.
         """
         if subscription.waiting > 0 or subscription is self._newest:
             return True
@@ -253,15 +260,20 @@ class HealthStreams(Service):
 
     def _on_idle(self, subscription: Subscription) -> None:
         """
-        Handle a subscription on which no request waits. If the caches exceed their budget, let them evict it in the
-        next turn, unless it is in use again by then.
+        Schedule evictions for the next turn if the caches exceed their budget, because no request waits on this
+        subscription any more. It may be evicted then, unless it is in use again.
         """
         if self._budget.is_exceeded and not self._is_stopped:
             self._released[subscription] = None
             self._release_alarm.start(0.0)
 
     def _release(self) -> None:
-        """Let the cache evict the subscriptions that L{_on_idle} has collected, in time slices."""
+        """
+        Evict what the caches have kept beyond their budget, now that some subscriptions (C{_released}) are idle.
+
+        C{release} evicts such a subscription if it alone is too large for the budget. C{trim} evicts the oldest unused
+        entries of all caches until the rest fits.
+        """
         released, self._released = self._released, {}
 
         def steps() -> Steps[None]:
@@ -290,6 +302,6 @@ class HealthStreams(Service):
                     subscription.close()
                     yield
 
-        if self._subscriptions:
+        if self._subscriptions:  # repeat this search for as long as there are any
             self._close_idle_alarm.start(IDLE_SECONDS)
         self._shared.slices.run(steps())
