@@ -224,6 +224,7 @@ class LimitTests(SynchronousTestCase):
         reader = RequestReader("c", shared)
         for data in (
             get(),
+            get() + b"\r\n",
             put(b"Content-Length: 3", b"abc"),
             put(b"Transfer-Encoding: chunked", b"1\r\na\r\n0\r\n\r\n"),
         ):

@@ -467,6 +467,7 @@ class RequestReader:
             self._data = b""
             self._at = self._scanned = 0
             self.empty = True
+            self._release()
             return None
         if at != self._at:
             # Empty lines were skipped, so parse again from behind them.
