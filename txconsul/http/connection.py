@@ -283,10 +283,10 @@ class HTTPConnection:
 
     def _abort_if_abandoned(self, are_abandoned: bool) -> bool:
         """
-        Abort the connection if its waiting requests are abandoned, and return whether it was aborted.
+        Abort the connection if the client has given up its queued requests, and return whether it was aborted.
 
-        That verdict covers only the queue. So the connection stays open while it is sending a body, or has unparsed
-        input, which may be a request that must not be lost, such as the release of a lock.
+        The connection stays open while it is sending a body. It also stays open while it has unparsed input, which may
+        be a request that must not be lost, such as the release of a lock.
 
         @param are_abandoned: whether the client has closed, and C{factory.gone_clients} wants the whole queue dropped.
         """
