@@ -180,6 +180,7 @@ def cases() -> list[Case]:
         Case("methods/kv/pages.py", _get("txconsul/kv?prefix=app/&limit=20", token=_WATCHER % 0), "server"),
         Case("state/query_template.py", _get("query/tagged-svc1/execute"), "server"),
         Case("api/agent/prometheus.py", metrics, "server"),
+        Case("metrics/names.py", metrics, "server"),
         Case("instances", watch, "server"),
         Case("state/catalog/instance_cache.py", watch, "server"),
         Case("state/catalog/list_cache.py", _after_change("internal/ui/services", of_tags=True), "server"),

@@ -7,8 +7,11 @@ C{script/generate} writes that table. Add a row here for each new metric.
 from __future__ import annotations
 
 import re
-from functools import cache
+from functools import cache, lru_cache
 from typing import NamedTuple
+
+#: The size of the caches that have an entry for each metric's name. An agent has fewer names.
+NAMES_MAX = 2048
 
 
 class Described(NamedTuple):
@@ -362,6 +365,7 @@ def _any_pattern() -> re.Pattern[str]:
     return re.compile("|".join(f"({re.escape(name)})" for name in _PATTERNS).replace(r"\*", ".*"), re.DOTALL)
 
 
+@lru_cache(NAMES_MAX)
 def help_of(name: str) -> str | None:
     """The description of a metric, for Prometheus; None if it is unknown."""
     row = row_of(name)

@@ -17,12 +17,11 @@ from msgspec.structs import replace
 
 from txconsul.metrics.instruments import NO_QUANTILES, QUANTILES, Labels, format_labels
 from txconsul.metrics.metrics import Exposed
+from txconsul.metrics.names import NAMES_MAX
 
 CONTENT_TYPE = b"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
 
 _NOT_IN_NAMES = re.compile(r"^[0-9]|[^a-zA-Z0-9_:]")
-#: More than an agent has.
-_NAMES_MAX = 2048
 _NOT_FINITE = {"inf": "+Inf", "-inf": "-Inf", "nan": "NaN"}
 #: Smaller numbers are written without an exponent.
 _EXPONENT_MIN = 1_000_000
@@ -72,7 +71,7 @@ def _sum_counters(family: list[Exposed]) -> list[Exposed]:
     return [*sums.values()]
 
 
-@lru_cache(_NAMES_MAX)
+@lru_cache(NAMES_MAX)
 def _valid_name(name: str) -> str:
     return _NOT_IN_NAMES.sub("_", name)
 
