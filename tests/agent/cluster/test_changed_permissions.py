@@ -70,6 +70,12 @@ class ChangedPermissionsTests(SynchronousTestCase):
         self.assertEqual([self.get(agent, CACHED).status for agent in (self.server, self.client)], [403, 403])
         self.assertEqual(len(self.client.agent.delegate.door.token_watches), 0)
 
+    def test_ownToken(self):
+        """A blocking query for the token itself waits until the token changes."""
+        waiting = self.wait(self.client, "acl/token/self")
+        self.write(f"acl/token/{self.accessor}", {"Description": "changed"})
+        self.assertEqual(self.cluster.result(waiting).json()["Description"], "changed")
+
     def test_otherServers(self):
         """Servers of Consul and of earlier releases end no query. The client agent notices the change by itself."""
         self.patch(self.server.agent.delegate.door.token_watches, "watch", lambda secret, callback: None)

@@ -126,6 +126,17 @@ class FollowerTests(ClusterTestCase):
         headers = [self.others()[0].ask("GET", path + age).headers for age in ("10m", "1ns")]
         self.assertEqual([one["x-consul-effective-consistency"] for one in headers], ["stale", "leader"])
 
+    def test_maxStaleWithoutLeader(self) -> None:
+        """Without a leader, a catalog that is older than C{max_stale} is refused. As in Consul, keys are still read."""
+        last, *others = self.others()
+        last.ask("PUT", "/v1/kv/a", b"1")
+        self.cluster.advance(1.0)
+        for one in (*others, self.leader()):
+            one.kill()
+        self.cluster.advance(10.0)
+        statuses = [last.ask("GET", f"/v1/{path}?stale&max_stale=2s").status for path in ("catalog/nodes", "kv/a")]
+        self.assertEqual(statuses, [500, 200])
+
     def test_leaderKilled(self) -> None:
         """The next leader answers reads, and accepts a write within seconds."""
         one = self.others()[0]
