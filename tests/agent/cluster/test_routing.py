@@ -11,6 +11,7 @@ from tests.agent.cluster.datacenters import ClusterTestCase
 from txconsul.door.read_responses import ReadResponse
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context
+from txconsul.testing.memory_agent import MemoryAgent
 
 
 class FollowerTests(ClusterTestCase):
@@ -107,14 +108,19 @@ class FollowerTests(ClusterTestCase):
         self.assertEqual([one["Kind"] for one in found[0]], ["mesh", "service-defaults"])
         self.assertEqual(found, found[:1] * len(found))
 
-    def test_snapshotWithoutLeader(self) -> None:
-        """The last running server still saves snapshots, with the age of its state."""
+    def last_server(self) -> MemoryAgent:
+        """Write the key C{a}, kill all servers but one follower, and return that follower ten seconds later."""
         last, *others = self.others()
         last.ask("PUT", "/v1/kv/a", b"1")
         self.cluster.advance(1.0)
         for one in (*others, self.leader()):
             one.kill()
         self.cluster.advance(10.0)
+        return last
+
+    def test_snapshotWithoutLeader(self) -> None:
+        """The last running server still saves snapshots, with the age of its state."""
+        last = self.last_server()
         saved = last.ask("GET", "/v1/snapshot?stale")
         self.assertEqual((saved.status, saved.headers["x-consul-knownleader"]), (200, "false"))
         self.assertGreater(int(saved.headers["x-consul-lastcontact"]), 9000)
@@ -128,12 +134,7 @@ class FollowerTests(ClusterTestCase):
 
     def test_maxStaleWithoutLeader(self) -> None:
         """Without a leader, a catalog that is older than C{max_stale} is refused. As in Consul, keys are still read."""
-        last, *others = self.others()
-        last.ask("PUT", "/v1/kv/a", b"1")
-        self.cluster.advance(1.0)
-        for one in (*others, self.leader()):
-            one.kill()
-        self.cluster.advance(10.0)
+        last = self.last_server()
         statuses = [last.ask("GET", f"/v1/{path}?stale&max_stale=2s").status for path in ("catalog/nodes", "kv/a")]
         self.assertEqual(statuses, [500, 200])
 
