@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, NamedTuple, NoReturn, TypeVar
+from typing import Any, NamedTuple, NoReturn, Protocol, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -20,11 +20,16 @@ from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
 from txconsul.metrics.instruments import Counter, Sample
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.query import Context
 from txconsul.steps import Steps
 
 V = TypeVar("V")
+
+
+class StepRunner(Protocol):
+    """Runs steps, and returns their result, or a Deferred of it if they take long."""
+
+    def __call__(self, steps: Steps[V], /) -> V | Deferred[V]: ...
 
 
 @dataclass(eq=False, repr=False)
@@ -41,7 +46,7 @@ class API:
     door: ICaller
     cache: ICaller
     settings: HTTPSettings
-    do_long: Callable[[Steps[ConfigEntry]], ConfigEntry | Deferred[ConfigEntry]]
+    do_long: StepRunner
     parse_in_thread: Parser
     budget: Budget
     bodies: SizedCache[int, RouteCall]

@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
-from txconsul.api.actions import API, RouteCall
+from txconsul.api.actions import API, RouteCall, StepRunner
 from txconsul.api.large_bodies import UNCHECKED_BYTES_MAX, serve_with_limits
 from txconsul.api.overload import AbandonedRequests
 from txconsul.api.request_log import without_tokens
@@ -37,13 +37,12 @@ from txconsul.language.ip_addresses import parse_ip
 from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.operator.entrances import HTTP
 from txconsul.records.query import Context, FromAddress
 from txconsul.records.secrets import same_secret
 from txconsul.scheduling.load_meter import Load
 from txconsul.scheduling.time_slices import FairQueue
-from txconsul.steps import Steps, finish
+from txconsul.steps import finish
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 #: A request with a longer body may have to wait for a later turn of the reactor.
@@ -77,7 +76,7 @@ class APIDispatcher(API):
         cache: ICaller | None = None,
         metrics: Metrics | None = None,
         seconds: Callable[[], float] = perf_counter,
-        do_long: Callable[[Steps[ConfigEntry]], ConfigEntry | Deferred[ConfigEntry]] = finish,
+        do_long: StepRunner = finish,
         parse_in_thread: Parser = maybeDeferred,
         budget: Budget | None = None,
         clock: IReactorTime | None = None,

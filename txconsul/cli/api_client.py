@@ -196,12 +196,14 @@ class APIClient:
 
     @ivar has_hidden_results: a response has lacked results that the token may not read.
     @ivar may_need_token: a list was empty without a token, while ACLs deny by default.
+    @ivar on_warning: called with the text of each response's C{X-Consul-Warning}.
     """
 
     def __init__(self, settings: ClientSettings, transport: Transport) -> None:
         self._settings = settings
         self._transport = transport
         self.has_hidden_results = self.may_need_token = False
+        self.on_warning: Callable[[str], object] = lambda warning: None
 
     def call(
         self,
@@ -229,6 +231,8 @@ class APIClient:
         if response.status not in allowed or (response.status == 404 and not is_from_agent(response.headers)):
             text = response.read().decode("utf-8", "replace").strip()
             raise StatusError(response.status, text, error_prefix)
+        if warning := response.headers.get("x-consul-warning"):
+            self.on_warning(warning)
         if method == "GET" and not self._settings.token and denies_by_default(response.headers):
             self.may_need_token |= _is_empty_list(response, params or {})
         return response

@@ -176,7 +176,7 @@ class Call:
 
     def client(self, error_prefix: str = "Error connecting to Consul agent: ") -> APIClient:
         """
-        A new client for the agent that flags and environment name.
+        Return a new client for the agent that flags and environment name. It prints the warnings of responses.
 
         @param error_prefix: how the error message starts.
         @raise Failed: the settings cannot be used.
@@ -184,9 +184,11 @@ class Call:
         from txconsul.net.http.agent_settings import BadSettings
 
         try:
-            return self.connect(self.settings())
+            client = self.connect(self.settings())
         except BadSettings as error:
             raise Failed(f"{error_prefix}{error}") from None
+        client.on_warning = lambda warning: self.print_error(f"Warning: {warning}")
+        return client
 
     def settings(self) -> ClientSettings:
         """

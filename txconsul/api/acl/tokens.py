@@ -33,6 +33,7 @@ from txconsul.api.route_definition import (
     required_name,
     respond,
 )
+from txconsul.api.write_warnings import render_with_warnings
 from txconsul.codec import json
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
@@ -234,8 +235,7 @@ def _delete_token(api: API, call: RouteCall, request: Request) -> Deferred[HTTPR
 
 
 def _render_deletion(api: API, call: RouteCall, warning: str) -> HTTPResponse:
-    head = f"X-Consul-Warning: {warning}\r\n".encode() if warning else b""
-    return json_value(api.settings, True, call.pretty, head)
+    return render_with_warnings(api, call, True, [warning])
 
 
 ROUTES = [

@@ -6,6 +6,7 @@ Source: Consul's documentation of the configuration HTTP API.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from msgspec.structs import replace
@@ -25,8 +26,10 @@ from txconsul.api.route_definition import (
     render_value,
     respond,
 )
+from txconsul.api.write_warnings import render_with_warnings
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
+from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.http.request import Request
@@ -34,6 +37,7 @@ from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.methods.mesh import config_entries
+from txconsul.methods.mesh.entry_warnings import entry_warnings
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS, record_of
 from txconsul.records.config_entry.requests import (
@@ -82,7 +86,21 @@ def decode_entry(body: bytes) -> Steps[ConfigEntry]:
 def _write_entry(api: API, call: RouteCall, entry: ConfigEntry) -> HTTPResponse | Deferred[HTTPResponse]:
     entry, suffix = _with_cas_index(entry, call.target)
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"upsert{suffix}", entry=entry)
-    return respond(api, call, config_entries.apply, change, render_value)
+    return Deferred.fromCoroutine(_apply(api, call, change))
+
+
+async def _apply(api: API, call: RouteCall, change: ConfigEntryRequest) -> HTTPResponse:
+    """Write an entry, and respond with its warnings. Only an entry that the servers have accepted is searched."""
+    is_written = await call_method(api.door.call, config_entries.apply, change, call.context)
+    warnings = api.do_long(_written_entry_warnings(change.entry)) if is_written else []
+    return render_with_warnings(api, call, is_written, await warnings if isinstance(warnings, Deferred) else warnings)
+
+
+def _written_entry_warnings(entry: ConfigEntry) -> Steps[list[str]]:
+    with suppress(InvalidRequest):  # servers of another release may accept more
+        entry = entry.normalize()
+    yield
+    return (yield from entry_warnings(entry))
 
 
 def _all_as_floats(parsed: object) -> Steps[object]:

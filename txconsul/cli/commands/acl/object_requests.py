@@ -126,11 +126,8 @@ class ACLObjectKind(NamedTuple):
     def delete(self, call: Call, client: APIClient, id: str) -> None:
         """Delete an object, and print a message."""
         error_prefix = f"Error deleting {self.name} {go_quoted(id)}"
-        response = client.call("DELETE", api_path(self.path, id), error_prefix=error_prefix)
-        response.json()
+        client.call("DELETE", api_path(self.path, id), error_prefix=error_prefix).json()
         call.print(f"{self.name.capitalize()} {go_quoted(id)} deleted successfully")
-        if warning := response.headers.get("x-consul-warning"):
-            call.print_error(f"Warning: {warning}")
 
 
 TOKEN = ACLObjectKind(

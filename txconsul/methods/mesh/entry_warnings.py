@@ -1,0 +1,76 @@
+"""
+Finds the parts of a valid config entry that do not do what their author probably means.
+
+The response to a write and the doctor both use L{entry_warnings}. To add a warning, yield it in a function of
+L{_CHECKS}. Everybody who may read the entry sees the text, so it must not have a value that can be a secret.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from txconsul.language.go.quote import quote
+from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
+from txconsul.steps import Steps
+
+#: The search of one entry ends after so many warnings.
+WARNINGS_MAX = 10
+#: The most characters of a user's name in a warning.
+_NAME_CHARACTERS_MAX = 128
+
+
+def entry_warnings(entry: ConfigEntry) -> Steps[list[str]]:
+    """Return the warnings about a normalized entry, in steps. Each consists of full sentences."""
+    warnings = []
+    for kind, check in _CHECKS:
+        for warning in check(entry) if isinstance(entry, kind) else ():
+            if warning:
+                warnings.append(warning)
+            if len(warnings) == WARNINGS_MAX:
+                return warnings
+            yield
+    return warnings
+
+
+def _quote_name(name: str) -> str:
+    return quote(name[:_NAME_CHARACTERS_MAX])
+
+
+def _services_without_tls(entry: TerminatingGatewayConfigEntry) -> Iterator[str]:
+    for service in entry.services or ():
+        if service.sni and not service.ca_file:
+            yield (
+                f"The service {_quote_name(service.name)} has SNI but no CAFile, so the gateway reaches it without TLS."
+                " Add CAFile, or remove SNI."
+            )
+        yield ""
+
+
+def _matches_without_value(entry: HTTPRouteConfigEntry) -> Iterator[str]:
+    """Yield the warnings about an C{http-route}. Routers and intentions refuse a header without a value."""
+    for place, rule in enumerate(entry.rules or ()):
+        for number, match in enumerate(rule.matches or ()):
+            where = f"Rules[{place}].Matches[{number}]"
+            if not match.path.value:
+                yield f"{where}.Path has no Value, so every path matches. Add Value, or remove Path."
+            for field, conditions in (("Headers", match.headers), ("Query", match.query)):
+                for at, condition in enumerate(conditions or ()):
+                    if condition.match != "present" and not condition.value:
+                        yield (
+                            f"{where}.{field}[{at}] has no Value, so every value of {_quote_name(condition.name)}"
+                            ' matches. Add Value, or write Match = "present".'
+                        )
+                    yield ""
+            yield ""
+        yield ""
+
+
+#: Each check with the class of the entries that it gets. A check yields warnings, and an empty text for each item of a
+#: list that may be long, since other work can run only between two of its results.
+_CHECKS: tuple[tuple[type[ConfigEntry], Callable[[Any], Iterator[str]]], ...] = (
+    (HTTPRouteConfigEntry, _matches_without_value),
+    (TerminatingGatewayConfigEntry, _services_without_tls),
+)
