@@ -1,5 +1,7 @@
 // Questions and short notes.
 import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { writeWarning } from "./data/api.js";
+import { useSignal } from "./signal.js";
 
 let showQuestion = () => {};
 let showNote = () => {};
@@ -42,7 +44,13 @@ function Question({ title, text, action, end }) {
       <button class="danger strong">${action}</button></div></form><//>`;
 }
 
+function Note({ text, kind, onClose }) {
+  return html`<div class=${`note ${kind}`}><span>${text}</span>
+    <button aria-label="Close" onClick=${onClose}>×</button></div>`;
+}
+
 export function Dialogs() {
+  const warning = useSignal(writeWarning); // it has a note of its own, which the note of the success does not replace
   const [question, setQuestion] = useState(null);
   const [note, setNote] = useState(null);
   showQuestion = setQuestion;
@@ -61,9 +69,7 @@ export function Dialogs() {
         setQuestion(null);
       }} />`
     }
-    <div class="notes" role="status">${
-      note &&
-      html`<div class=${`note ${note.kind}`}><span>${note.text}</span>
-      <button aria-label="Close" onClick=${() => setNote(null)}>×</button></div>`
-    }</div>`;
+    <div class="notes" role="status">
+      ${warning && html`<${Note} text=${warning} kind="warning" onClose=${() => writeWarning.set("")} />`}
+      ${note && html`<${Note} ...${note} onClose=${() => setNote(null)} />`}</div>`;
 }

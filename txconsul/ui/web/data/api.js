@@ -18,6 +18,8 @@ const UNCERTAIN = /leadership lost|i\/o deadline reached|EOF$|stream closed|sess
 
 // The number of writes so far. What is polled is read again after each.
 export const writes = new Signal(0);
+// The agent's warning about the last write; empty if it had none.
+export const writeWarning = new Signal("");
 
 // When the agent, the servers and the leader last responded to a probe of connection.js, and when the last part of any
 // successful response arrived. Milliseconds; 0 for never.
@@ -184,6 +186,7 @@ export async function read(path, options) {
 export async function write(method, path, value, options) {
   const body = value === undefined || typeof value === "string" ? value : JSON.stringify(value);
   const response = await send(path, { method, body, ...options });
+  if (options?.changes !== false) writeWarning.set(response.headers.get("X-Consul-Warning") ?? "");
   const text = await response.text();
   return text ? parseBody(text) : null;
 }
