@@ -10,6 +10,7 @@ import msgspec
 
 from txconsul.door.acl_context import LoginIdentity
 from txconsul.records.base import Record
+from txconsul.records.filter import LoginFields
 
 #: The types that a field can have, and the types with which a record has them.
 _TYPES: Mapping[object, object] = {
@@ -95,5 +96,5 @@ def _record_class(fields: _Fields) -> type[Record]:
         for number, (name, kind) in enumerate(types.items())
     ]
     # It is never stored or sent, so it does not count among txconsul's own records.
-    record = msgspec.defstruct("Fields", attributes, bases=(Record,), module="auth_method", frozen=True)  # type: ignore[arg-type]
+    record = msgspec.defstruct("Fields", attributes, bases=(LoginFields,), module="auth_method", frozen=True)  # type: ignore[arg-type]
     return cast(type[Record], record)

@@ -9,7 +9,7 @@ language is that of go-bexpr 0.1.2:
   - C{not} applies to what follows it, C{and} binds closer than C{or}.
 
 Departures: an expression may have C{TEXT_MAX} characters and C{MATCHES_MAX} matches. A field without a value (a service
-without weights) has its zero value, where Consul panics.
+without weights) has its zero value, where Consul panics. For L{LoginFields}, a missing key does not match every pattern.
 
 Source: Consul's page on filtering; the behaviour of hashicorp/go-bexpr 0.1.2, which Consul 1.21 uses.
 """
@@ -58,6 +58,15 @@ _CONTRARY = {
     Operator.IS_NOT_EMPTY: Operator.IS_EMPTY,
     Operator.NOT_MATCHES: Operator.MATCHES,
 }
+
+
+class LoginFields(Record, frozen=True):
+    """
+    The base of the records that describe a login. A filter that selects such a record grants a permission.
+
+    C{matches} therefore tests a missing key as the empty text. Under an odd number of C{not}, the key still matches
+    every pattern, since that is what denies there.
+    """
 
 
 class Filter:
@@ -252,13 +261,13 @@ def _required_values(tree: Expression) -> Iterator[tuple[tuple[str, ...], str]]:
         yield tree.selector, tree.value
 
 
-def _compile(tree: Expression, record: type[Record], patterns: _Patterns) -> Test:
+def _compile(tree: Expression, record: type[Record], patterns: _Patterns, is_negated: bool = False) -> Test:
     if isinstance(tree, Match):
-        return _compile_match(tree, record, patterns)
+        return _compile_match(tree, record, patterns, is_negated)
     if isinstance(tree, Not):
-        part = _compile(tree.part, record, patterns)
+        part = _compile(tree.part, record, patterns, not is_negated)
         return lambda actual: not part(actual)
-    tests = [_compile(part, record, patterns) for part in tree.parts]
+    tests = [_compile(part, record, patterns, is_negated) for part in tree.parts]
     if len(tests) == 2:
         first, second = tests
         if isinstance(tree, And):
@@ -272,7 +281,7 @@ def _compile(tree: Expression, record: type[Record], patterns: _Patterns) -> Tes
 # ---- one match ----
 
 
-def _compile_match(match: Match, record: type[Record], patterns: _Patterns) -> Test:
+def _compile_match(match: Match, record: type[Record], patterns: _Patterns, is_negated: bool) -> Test:
     path = _resolve_selector(match.selector, record)
     last = path[-1]
     selector = quote(".".join(match.selector))
@@ -290,6 +299,8 @@ def _compile_match(match: Match, record: type[Record], patterns: _Patterns) -> T
     test = _value_test(operator, last, value, patterns)
     if operator is not match.operator:
         test = _negate(test, operator, value)
+    if match.operator is Operator.MATCHES and not is_negated and issubclass(record, LoginFields):
+        return _path_test(path, test, missing=test(""))
     return _path_test(path, test, _MISSING[match.operator])
 
 
