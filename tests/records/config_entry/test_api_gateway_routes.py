@@ -59,6 +59,11 @@ class RouteTests(SynchronousTestCase):
             (rule,) = stored("http-route", Rules=[{"Services": services}])["Rules"]
             self.assertEqual([service["Weight"] for service in rule["Services"]], expected)
 
+    def test_pathWithoutMatch(self) -> None:
+        """A path without a type of match is a prefix."""
+        (rule,) = stored("http-route", **matching(Path={"Value": "/public"}))["Rules"]
+        self.assertEqual(rule["Matches"][0]["Path"], {"Match": "prefix", "Value": "/public"})
+
     def test_filledIn(self) -> None:
         """The defaults are every path, equal weights, and an API gateway as the parent."""
         rule = {"Matches": [{"Method": "get"}], "Services": [{"Name": "a", "Weight": -3}]}

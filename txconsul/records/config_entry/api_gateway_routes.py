@@ -173,8 +173,8 @@ class HTTPRouteConfigEntry(ConfigEntry, frozen=True):
 
     def normalize(self) -> HTTPRouteConfigEntry:
         """
-        Set defaults: parents are gateways, the path matches everything, and each rule has a positive weight. Convert
-        methods to upper case.
+        Set defaults: parents are gateways, a path is a prefix, by default C{/}, and each rule has a positive weight.
+        Convert methods to upper case.
         """
         rules = self.rules and tuple([_normalize_rule(rule) for rule in self.rules])
         return lower_limits(replace(self, kind=self.KIND, parents=_normalize_parents(self.parents), rules=rules))
@@ -278,7 +278,7 @@ def with_weights(services: Sequence[HTTPService]) -> tuple[HTTPService, ...]:
 
 
 def _normalize_match(match: HTTPMatch) -> HTTPMatch:
-    path = match.path if match.path.match else HTTPPathMatch(match="prefix", value="/")
+    path = match.path if match.path.match else HTTPPathMatch(match="prefix", value=match.path.value or "/")
     return replace(match, method=match.method.upper(), path=path)
 
 
