@@ -55,7 +55,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
 #: they may go on with a user's text.
 _BEGINNINGS: dict[type[errors.TxconsulError], tuple[str, ...]] = {
     errors.BadRequest: (
-        *("The first source named ", "Intentions for ", "The names match more than "),
+        *("The first source named ", "Intentions for ", "The names match more than ", "JWT cannot be set or changed"),
         *("limit: expected ", "ttl: expected ", "ttl_of needs cas", "A search has at most ", "Missing key name"),
         *("AccessorIDs must have ", "Invalid ACL resource requested", "Invalid access level"),
         *("need at least one voter", "a server needs both an id and an address", "two servers with the same "),

@@ -27,7 +27,11 @@ from txconsul.language.go.time import pack_time
 from txconsul.methods.acl.write_permissions import WritePermissions
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import check_meta
-from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
+from txconsul.records.config_entry.intentions import (
+    IntentionJWTRequirement,
+    ServiceIntentionsConfigEntry,
+    SourceIntention,
+)
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.intentions import (
     ANY,
@@ -123,8 +127,32 @@ def _prepare(
             raise InvalidRequest(f"Invalid Intention operation: {unknown}")
     if change is None:
         return NoCommit("")
+    if op != "delete":
+        _require_stored_jwt(store, intention)
     _require_local_source(store, change, leader)
     return IntentionRequest(datacenter=request.datacenter, op=op, mutation=change)
+
+
+def _require_stored_jwt(store: Store, intention: Intention) -> None:
+    """
+    Refuse a JWT requirement that the write would drop. It belongs to the destination's entry, which keeps its own.
+
+    The stored requirement is accepted, so that a client can write back an intention that it has read.
+    """
+    entry, wanted = store.intentions.entry(intention.destination_name), _jwt_providers(intention.jwt)
+    if wanted and wanted != _jwt_providers(entry.jwt if entry else None):
+        raise BadRequest(
+            "JWT cannot be set or changed on this endpoint, since it applies to all sources."
+            f" Write it in the service-intentions config entry {quote(intention.destination_name)}"
+        )
+
+
+def _jwt_providers(jwt: IntentionJWTRequirement | None) -> set[tuple[str, frozenset[object]]]:
+    """Return the name and the required claims of each provider, in a form that does not depend on their order."""
+    return {
+        (provider.name, frozenset((claim.path or (), claim.value) for claim in provider.verify_claims or () if claim))
+        for provider in filter(None, jwt.providers or () if jwt else ())
+    }
 
 
 def _peers_of_sources(entry: ServiceIntentionsConfigEntry, name: str) -> list[str]:
