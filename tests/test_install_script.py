@@ -41,6 +41,13 @@ class ValidationTests(SynchronousTestCase):
         result = self.validate(drop_in, 'ports { http = "${env:PORT_A}" dns = "${env:PORT_B}" }')
         self.assertEqual(result, (0, "Configuration is valid!\n"))
 
+    def test_referenceInToken(self):
+        """The script refuses a reference in the recovery token only if the unit lacks C{-config-expand}."""
+        settings = 'acl { enabled = true tokens { agent_recovery = "${env:TOKEN}" } }'
+        status, output = self.validate("", settings)
+        self.assertEqual((status, "Add the flag -config-expand" in output), (1, True))
+        self.assertEqual(self.validate(f"{START}Environment=TOKEN=secret", settings), (0, "Configuration is valid!\n"))
+
     def test_unresolved(self):
         status, output = self.validate(START)
         self.assertEqual((status, "the files are not validated" in output), (0, True))

@@ -81,6 +81,7 @@ class DemoTests(ProcessTestCase):
         with DemoCluster(datacenters=1, servers=1, clients=0) as demo:
             get = partial(demo.service_agent().call, "GET")
             self.comes(lambda: get("/v1/txconsul/diagnosis").get("NotChecked") or [], [])
+            self.assertEqual(get("/v1/txconsul/diagnosis").get("Findings") or [], [])
             self.assertTrue(get("/v1/kv/?keys"))
             upstreams = get("/v1/internal/ui/service-topology/web?kind=")["Upstreams"]
             self.assertEqual({one["Name"]: one["ConnectNative"] for one in upstreams}, {"db": True, "api": True})

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from twisted.logger import Logger
 
 from txconsul.methods.operator.doctor.warnings import WARNINGS
+from txconsul.records.operator.client_problems import ACLS_NOT_ENABLED, ACLS_OFF
 
 _log = Logger("txconsul.agent")
 
@@ -18,26 +21,28 @@ class AgentWarnings:
     @ivar unapplied_settings: the keys of the changed settings that need a restart. The doctor gets these too.
     """
 
-    def __init__(self) -> None:
-        """Begin with no warnings."""
-        self._texts: dict[str, str] = {}
+    def __init__(self, of_settings: Iterable[str] = ()) -> None:
+        """Begin with the codes of the configuration's warnings, whose texts the agent logs at its start."""
+        self._texts: dict[str, str] = dict.fromkeys(sorted(of_settings), "")
         self.unapplied_settings: tuple[str, ...] = ()
 
     @property
     def codes(self) -> tuple[str, ...]:
-        """Return the codes of the present warnings."""
-        return tuple(self._texts)
+        """Return the codes of the present warnings. C{acls-off} replaces C{acls-not-enabled}, since it says more."""
+        return tuple(code for code in self._texts if code != ACLS_NOT_ENABLED or ACLS_OFF not in self._texts)
 
-    def add(self, code: str, text: str) -> None:
+    def add(self, code: str, text: str = "") -> None:
         """
         Start or update the warning C{code}. C{text} is logged, unless the warning already has this text.
 
         @param code: one of L{WARNINGS}.
+        @param text: empty if the caller has logged the warning.
         """
         assert code in WARNINGS, code
         if self._texts.get(code) != text:
             self._texts[code] = text
-            _log.warn("{text}", text=text)
+            if text:
+                _log.warn("{text}", text=text)
 
     def remove(self, code: str) -> None:
         """End the warning C{code}, so that the doctor no longer reports it. Do nothing if it is not present."""

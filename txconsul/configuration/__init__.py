@@ -20,7 +20,7 @@ from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.configuration.host.info import HostInfo
 from txconsul.configuration.references import References
 from txconsul.configuration.sources import collect
-from txconsul.configuration.start_validation import validate_for_start
+from txconsul.configuration.start_validation import refuse_unexpanded_tokens, validate_for_start
 from txconsul.configuration.tls import resolve_tls_paths
 from txconsul.configuration.validation import validate
 from txconsul.errors import ConfigurationError, mask_secrets
@@ -45,6 +45,7 @@ def load(
     settings: str = "",
     received: Mapping[str, object] = {},
     for_start: bool = False,
+    may_expand_later: bool = False,
     plugins: Iterable[object] = (),
 ) -> AgentConfiguration:
     """
@@ -55,6 +56,8 @@ def load(
     @param settings: JSON from a program that runs an agent; it counts as the last file.
     @param received: keys and values that the servers sent for C{auto_config}, overridden by all of the above.
     @param for_start: also validate what only a starting agent validates, such as the log level.
+    @param may_expand_later: the caller cannot know whether the agent gets C{-config-expand}, so C{for_start} accepts
+        references in tokens.
     @param plugins: that the agent can use although they are not installed.
     @raise ConfigurationError: it cannot be used. The message names the key, and the file or flag that set it.
     """
@@ -70,7 +73,11 @@ def load(
         validate(configuration, values, host)
         if for_start:
             validate_for_start(configuration)
+            if not may_expand_later:
+                refuse_unexpanded_tokens(configuration)
     if references.files:
         references.private_contents.hide_in_log()
     warnings = [*map(references.hide_in_message, values.warnings), *references.hints.values()]
-    return msgspec.structs.replace(configuration, warnings=tuple(map(mask_secrets, warnings)))
+    return msgspec.structs.replace(
+        configuration, warnings=tuple(map(mask_secrets, warnings)), warning_codes=frozenset(values.warning_codes)
+    )

@@ -78,6 +78,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     @ivar files: the configuration files that were read, and the directories that were given.
     @ivar references: the files that values came from, with C{-config-expand}.
     @ivar warnings: for the user, in order.
+    @ivar warning_codes: the doctor's codes for those warnings that it reports too.
     @ivar plugins: those that a program gave to its agent, for C{PluginKind.including}.
     """
 
@@ -421,6 +422,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     files: tuple[str, ...]
     references: References
     warnings: tuple[str, ...]
+    warning_codes: frozenset[str] = frozenset()
     plugins: tuple[object, ...] = ()
 
     @property

@@ -11,6 +11,7 @@ from txconsul.configuration.addresses import Expander, ListenAddress, escape_end
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.sections.agent import PortsSection
 from txconsul.language.host_port import PORT_MAX
+from txconsul.records.operator.client_problems import ADDRESS_NOT_FOUND
 
 _LISTENERS = ("dns", "http", "https", "grpc", "grpc_tls")
 _ON_BY_DEFAULT = ("dns", "http")
@@ -52,9 +53,8 @@ def build_listen_addresses(
     keys: dict[str, str] = {}
     for name in _LISTENERS:
         key, port_key, port = f"addresses.{name}", f"ports.{name}", getattr(ports, name)
-        configured = _parse_setting(key, values, expander) or [
-            ListenAddress(host) for host in own_hosts.get(name, clients)
-        ]
+        found = _parse_setting(key, values, expander)
+        configured = found or [ListenAddress(host) for host in own_hosts.get(name, clients)]
         is_port_set = values.is_configured(port_key) or (port <= 0 and name in _ON_BY_DEFAULT)
         addresses = tuple(
             address if address.description or address.is_unix else ListenAddress(address.host, port)
@@ -62,6 +62,11 @@ def build_listen_addresses(
             if port > 0 or (address.description and not is_port_set)
         )
         fields[f"{name}_addresses"] = addresses
+        values.warn_if(
+            addresses and not found and "{{" in values.string(key),
+            f"{key}: its template finds no address, so the listener opens at {', '.join(map(str, addresses))} instead",
+            ADDRESS_NOT_FOUND,
+        )
         endpoints = [address for address in configured if address.description]
         if not endpoints:
             continue

@@ -39,6 +39,7 @@ class MergedValues:
         self._files: dict[str, KeyLines] = {}
         self.errors: list[tuple[str, str]] = []
         self.warnings: list[str] = []
+        self.warning_codes: set[str] = set()
 
     def get(self, key: str) -> Any:
         """Return the value of a dotted key, or None if it is not set."""
@@ -141,10 +142,12 @@ class MergedValues:
         if condition:
             raise self.refusal(message, *keys)
 
-    def warn_if(self, condition: object, message: str) -> None:
-        """Add a warning if the condition holds."""
+    def warn_if(self, condition: object, message: str, code: str = "") -> None:
+        """Add a warning if the condition holds. With a C{code}, the doctor reports the warning too."""
         if condition:
             self.warnings.append(message)
+            if code:
+                self.warning_codes.add(code)
 
     def raise_errors(self) -> None:
         """@raise ConfigurationError: there are collected errors."""

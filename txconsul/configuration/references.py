@@ -36,6 +36,11 @@ def escape_references(text: str) -> str:
     return re.sub(_START, r"$\g<0>", text)
 
 
+def has_reference(text: str) -> bool:
+    """Return whether a text contains a complete reference that is not escaped."""
+    return any(match["end"] for match in _REFERENCE.finditer(text))
+
+
 def is_one_reference(text: str) -> bool:
     """Return whether a text is a reference and nothing else."""
     return (match := _REFERENCE.fullmatch(text)) is not None and not match["escape"]
@@ -76,7 +81,7 @@ class References:
         @raise UnresolvedReference: the text names the reference and the key.
         """
         if not self.is_enabled:
-            if any(match["end"] for match in _REFERENCE.finditer(text)):
+            if has_reference(text):
                 self.hints.setdefault(source, f"{source}: '{key}' has a reference, which needs the flag -config-expand")
             return text
         self._sources.add(source)

@@ -11,6 +11,7 @@ import re
 
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.merged_values import MergedValues
+from txconsul.configuration.references import has_reference
 from txconsul.configuration.sections.cluster import TLSProtocol
 from txconsul.language.uuids import UUID_TEXT
 from txconsul.net.tls.certificates import TLSUnusable, identity
@@ -65,6 +66,24 @@ def validate_for_start(configuration: AgentConfiguration) -> None:
     values.refuse_if(
         mode and not re.fullmatch("[0-7]{1,4}", mode), f"invalid specified mode: {mode}", "unix_sockets.mode"
     )
+
+
+def refuse_unexpanded_tokens(configuration: AgentConfiguration) -> None:
+    """
+    Refuse a reference that is not expanded in a token to which this agent gives permissions. Its text is no secret.
+
+    @raise ConfigurationError: for the first such token.
+    """
+    if not configuration.acl.enabled or configuration.references.is_enabled:
+        return
+    values = MergedValues({}, dict(configuration.origins))
+    for name in ("initial_management", "agent_recovery") if configuration.server else ("agent_recovery",):
+        key = f"acl.tokens.{name}"
+        values.refuse_if(
+            has_reference(configuration.acl.tokens.get(name, "")),
+            f"{key} has a reference, whose own text would become the token. Add the flag -config-expand",
+            key,
+        )
 
 
 def validate_tls(configuration: AgentConfiguration) -> None:

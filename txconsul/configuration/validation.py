@@ -26,6 +26,7 @@ from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.metadata_validation import node_metadata_problem
+from txconsul.records.operator.client_problems import ACLS_NOT_ENABLED
 from txconsul.records.operator.feature_gates import GATES
 
 _NAME = re.compile(r"[a-z0-9_-]+")
@@ -72,6 +73,8 @@ def validate(configuration: AgentConfiguration, values: MergedValues, host: Host
     _validate_definitions(configuration, values)
     _validate_connect(configuration, values)
     _add_warnings(configuration, values)
+    _warn_of_omitted_acl_enabled(configuration, values)
+    _warn_of_blocked_endpoints(configuration, values)
     connections_max = configuration.limits.http_max_conns_per_client
     files = host.descriptors()
     # Consul refuses to start. This agent limits its connections to the available files, so it can start.
@@ -483,6 +486,31 @@ def _add_warnings(configuration: AgentConfiguration, values: MergedValues) -> No
         "enable_script_checks without ACLs and without http_config.allow_write_http_from lets every client of"
         " the HTTP API run commands here; enable_local_script_checks takes checks from files only",
     )
+
+
+def _warn_of_omitted_acl_enabled(configuration: AgentConfiguration, values: MergedValues) -> None:
+    """Warn of settings that suggest access control, if neither a file nor the servers say whether ACLs are on."""
+    if values.get("acl.enabled") is not None or configuration.auto_config.enabled:
+        return
+    keys = ["acl.default_policy"] if configuration.acl.default_policy == "deny" else []
+    keys += filter(values.get, ("acl.tokens.initial_management", "acl.tokens.agent_recovery"))
+    values.warn_if(
+        keys,
+        f"acl.enabled is not set, so ACLs are off and everyone may write, despite {' and '.join(keys)}."
+        " Set acl.enabled = true. If ACLs are meant to be off, acl.enabled = false ends this warning",
+        ACLS_NOT_ENABLED,
+    )
+
+
+def _warn_of_blocked_endpoints(configuration: AgentConfiguration, values: MergedValues) -> None:
+    """Warn of each prefix in C{block_endpoints} that lacks its first slash or ends like a pattern."""
+    for prefix in filter(None, configuration.http.block_endpoints):
+        meant = ("" if prefix.startswith("/") else "/") + prefix.rstrip("*")
+        values.warn_if(
+            meant != prefix,
+            f"http_config.block_endpoints: {quote(prefix)} blocks no endpoint, since an entry is the literal"
+            f" start of a path. Write {quote(meant)}",
+        )
 
 
 #: Sources of the keys that verify tokens.

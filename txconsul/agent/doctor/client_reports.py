@@ -90,20 +90,24 @@ class ClientReports:
         Store the list of problems that a client agent has reported about itself, and relay the list to the other
         servers.
 
-        @return: a reply with this server's time, so that the client agent can check its own clock.
+        @return: a reply with this server's time and its default for intentions, for the client agent to compare.
         @raise InvalidRequest: the request lists problems, but does not name a living client agent.
         """
         member = self._lan.core.members.get(request.node)
         if member is None or not _is_living_client(member):
             if request.problems:
                 raise InvalidRequest("this server knows no living client agent with that name")
-            return ReportProblemsReply(time=self._wall_ns())
+            return self._reply()
         before = self._reports.pop(member.name, None)
         if request.problems:
             self._reports[member.name] = self._to_stored(request, before)
         if not request.relayed and (request.problems or before):
             self._relay(replace(request, token="", relayed=True), token)
-        return ReportProblemsReply(time=self._wall_ns())
+        return self._reply()
+
+    def _reply(self) -> ReportProblemsReply:
+        policy = self._context.agent.intention_policy or ("allow" if self._context.acl_default_allow else "deny")
+        return ReportProblemsReply(time=self._wall_ns(), intention_policy=policy)
 
     def _to_stored(self, request: ReportProblemsRequest, before: _Stored | None) -> _Stored:
         now, seconds = self._wall_ns() // SECOND, self._context.clock.seconds()

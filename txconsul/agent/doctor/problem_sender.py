@@ -2,8 +2,11 @@
 Reports the problems of a client agent to the servers, for as long as they last.
 
 A healthy agent sends one empty report after its start, after its clock was set, and four times a day, since only the
-reply shows a wrong clock. If reports fail, the agent says why in a gossip tag. Only a member itself can set its tags,
-so a caller without permission cannot make a healthy agent look like that.
+reply shows a wrong clock. The reply also has the server's default for intentions, so an agent whose proxies allow by
+default sends an empty report with its first proxy, and repeats it now and then.
+
+If reports fail, the agent says why in a gossip tag. Only a member itself can set its tags, so a caller without
+permission cannot make a healthy agent look like that.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.doctor.own_problems import OwnProblems
+from txconsul.agent.doctor.policy_comparison import PolicyComparison
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timed_calls import raise_own_class, within
@@ -57,6 +61,8 @@ CHECK_SECONDS, DISK_SECONDS = 3.0, 15.0
 REPEAT_SECONDS, REPEAT_RATE = 15.0, 100.0
 #: The seconds after which a healthy agent compares the clocks again. Without NTP, they drift by seconds a day.
 DRIFT_SECONDS = 6 * 3600.0
+#: A report that only asks for the default for intentions is repeated so many times more slowly than one of problems.
+POLICY_FACTOR = 4
 #: Seconds for a server's reply.
 REPLY_SECONDS = 3.0
 #: A failed report is tried again after this share of that time, unless servers keep refusing it.
@@ -99,12 +105,14 @@ class _Report(NamedTuple):
 
     @ivar kinds: the code and name of each problem.
     @ivar failed_at: see L{OwnProblems.find}.
-    @ivar servers: the names of those that take reports; empty without a problem.
+    @ivar servers: the names of those that take reports; empty without a problem, unless their policy is needed.
+    @ivar needs_policy: the agent compares its default for intentions with that of the servers.
     """
 
     kinds: frozenset[tuple[str, str]]
     failed_at: int
     servers: frozenset[str]
+    needs_policy: bool
 
 
 class ProblemSender(Service):
@@ -118,7 +126,13 @@ class ProblemSender(Service):
     _log = Logger("txconsul.agent")
 
     def __init__(
-        self, own: OwnProblems, pools: Pools, routing: Routing, token: Callable[[], str], wall_ns: Callable[[], int]
+        self,
+        own: OwnProblems,
+        policies: PolicyComparison,
+        pools: Pools,
+        routing: Routing,
+        token: Callable[[], str],
+        wall_ns: Callable[[], int],
     ) -> None:
         """
         Arrange to look for problems whenever a probe of LAN gossip ends.
@@ -126,6 +140,7 @@ class ProblemSender(Service):
         @param token: returns the agent's own token.
         """
         self._own = own
+        self._policies = policies
         self._pools = pools
         self._routing = routing
         self._token = token
@@ -162,9 +177,10 @@ class ProblemSender(Service):
             if now >= self._measured_at + DISK_SECONDS:
                 self._measured_at = now
                 self._own.disk_usage.refresh()
+            self._policies.refresh()
             problems, report = self._find(servers)
             if self._is_due(report):
-                self._sending = in_background(self._send(problems, report, servers), self._log, "Cannot report")
+                self._sending = in_background(self._report(problems, report, servers), self._log, "Cannot report")
 
     def _servers(self) -> list[RoutableServer]:
         """The living servers that take reports. The first is the one to which the agent has a connection."""
@@ -178,7 +194,8 @@ class ProblemSender(Service):
         by_kind = {(problem.code, problem.name): problem for problem in problems[:PROBLEMS_MAX]}
         self._first_seen = {kind: seen.get(kind, now - problem.age) for kind, problem in by_kind.items()}
         aged = [replace(problem, age=int(now - self._first_seen[kind])) for kind, problem in by_kind.items()]
-        return aged, _Report(frozenset(by_kind), failed_at, frozenset(server.name for server in servers if aged))
+        names = frozenset(server.name for server in servers if aged or self._policies.is_needed)
+        return aged, _Report(frozenset(by_kind), failed_at, names, self._policies.is_needed)
 
     def _is_due(self, report: _Report) -> bool:
         if self._clock.seconds() >= self._due_at:
@@ -193,10 +210,18 @@ class ProblemSender(Service):
     def _present_offset(self) -> int:
         return self._wall_ns() - round(self._clock.seconds() * SECOND)
 
+    async def _report(self, problems: list[ClientProblem], report: _Report, servers: Sequence[RoutableServer]) -> None:
+        """Send a report. If its reply starts or ends a warning, send that at once, since probes may be far apart."""
+        codes = self._own.warnings.codes
+        await self._send(problems, report, servers)
+        if self.running and self._obstacle is None and self._own.warnings.codes != codes:
+            await self._send(*self._find(servers), servers)
+
     async def _send(self, problems: list[ClientProblem], report: _Report, servers: Sequence[RoutableServer]) -> None:
         """
         Send a report to one server, which passes it on. If that fails or the clocks differ, try the next server: this
-        agent's clock counts as wrong only if it differs from the clock of each server.
+        agent's clock counts as wrong only if it differs from the clock of each server. Try the next one too if the
+        default for intentions is needed, and the server is too old to tell it.
         """
         router, token, offset = self._routing.router, self._token(), self._present_offset()
         request = ReportProblemsRequest(
@@ -204,35 +229,41 @@ class ProblemSender(Service):
         )
         errors: list[BaseException] = []
         differences: list[int] = []
+        policy = ""
         for server in servers:
             try:
-                differences.append(await self._send_to(server, request, token))
+                difference, told = await self._send_to(server, request, token)
+                differences.append(difference)
+                policy = policy or told
             except TxconsulError as error:
                 drop_frames(error)
                 refusal = self._routing.refusal(server.address)
                 errors.append(ServerUnreachable(refusal) if refusal and isinstance(error, Unavailable) else error)
             if not self.running:
                 return
-            if differences and abs(differences[-1]) <= CLOCK_MAX:
+            if differences and abs(differences[-1]) <= CLOCK_MAX and (policy or not report.needs_policy):
                 break
         if not differences:
             self._on_failure(obstacle_of(errors), token)
             return
         self._ahead, self._offset = min(differences, key=abs), offset
         self._sent, self._obstacle = report, None
-        self._due_at = self._clock.seconds() + (self._repeat_seconds() if problems else DRIFT_SECONDS)
+        healthy_seconds = POLICY_FACTOR * self._repeat_seconds() if report.needs_policy else DRIFT_SECONDS
+        self._due_at = self._clock.seconds() + (self._repeat_seconds() if problems else healthy_seconds)
         self._pools.set_lan_tag(UNREPORTED_TAG, "")
+        self._policies.compare(policy)
 
-    async def _send_to(self, server: RoutableServer, request: ReportProblemsRequest, token: str) -> int:
+    async def _send_to(self, server: RoutableServer, request: ReportProblemsRequest, token: str) -> tuple[int, str]:
         """
         Send a report to a server, and compare the clocks.
 
-        @return: the nanoseconds by which this clock is at least ahead of the server's; negative for behind.
+        @return: the nanoseconds by which this clock is at least ahead of the server's (negative for behind), and
+            the server's default for intentions.
         """
         before = self._wall_ns()
         call = self._routing.forwarder.ask(server, report_problems.name, request, token).addErrback(raise_own_class)
         reply: ReportProblemsReply = await within(REPLY_SECONDS, self._clock, call)
-        return max(before - reply.time, 0) or min(self._wall_ns() - reply.time, 0)
+        return max(before - reply.time, 0) or min(self._wall_ns() - reply.time, 0), reply.intention_policy
 
     def _on_failure(self, obstacle: str, token: str) -> None:
         """Schedule the next report after a failure. At the second failure with the same reason, set the gossip tag."""

@@ -10,7 +10,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.schema import SETTINGS
 from txconsul.configuration.setting_declaration import Setting
 from txconsul.configuration.sources import RECEIVED
-from txconsul.records.operator.client_problems import UNAPPLIED_SETTINGS
+from txconsul.records.operator.client_problems import ACLS_NOT_ENABLED, UNAPPLIED_SETTINGS
 
 #: Only the first start uses these, so a restart would change nothing.
 _FOR_SETUP = ("secure", "invitation_file")
@@ -42,7 +42,15 @@ def _has_changed(setting: Setting, started: AgentConfiguration, new: AgentConfig
 
 
 def warn_of_unapplied(warnings: AgentWarnings, started: AgentConfiguration, new: AgentConfiguration) -> None:
-    """Name these settings in the log at each reload, and in the doctor. Their values may be secrets."""
+    """
+    Name these settings in the log at each reload, and in the doctor. Their values may be secrets.
+
+    The warning about an omitted C{acl.enabled} follows the new configuration, unless ACLs wait for a restart to change.
+    """
+    if started.acl.enabled == new.acl.enabled:
+        warnings.remove(ACLS_NOT_ENABLED)
+        if ACLS_NOT_ENABLED in new.warning_codes:
+            warnings.add(ACLS_NOT_ENABLED)
     warnings.remove(UNAPPLIED_SETTINGS)
     warnings.unapplied_settings = keys = unapplied_settings(started, new)
     if keys:

@@ -20,6 +20,8 @@ REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS = "refused-agent-token",
 OUTSIDE_GROUP, LOG_SET_ASIDE, FOREIGN_LEADER = "outside-raft-group", "raft-log-set-aside", "foreign-leader"
 ACLS_OFF, NEEDS_RESTART, UNAPPLIED_SETTINGS = "acls-off", "needs-restart", "unapplied-settings"
 MANAGEMENT_BY_DEFAULT = "management-by-default"
+ACLS_NOT_ENABLED, ADDRESS_NOT_FOUND = "acls-not-enabled", "address-not-found"
+MISSING_INTENTION_POLICY = "missing-intention-policy"
 WEAKER_ACLS, WEAKER_TLS, WEAKER_GOSSIP = "weaker-acls", "weaker-tls", "weaker-gossip"
 NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN, FOREIGN_INVITATION = "new-authority", "new-management-token", "foreign-invitation"
 LOST_RAFT_DATA, FORMER_SERVER = "lost-raft-data", "former-server"
@@ -98,9 +100,16 @@ class ReportProblemsRequest(Record, frozen=True):
 
 
 class ReportProblemsReply(Record, frozen=True):
-    """@ivar time: the server's time of day, in nanoseconds since 1970."""
+    """
+    What a server tells a client agent, so that the agent can compare itself with the server.
+
+    @ivar time: the server's time of day, in nanoseconds since 1970.
+    @ivar intention_policy: C{allow} or C{deny}, the server's decision if no intention matches. An older release sends
+        none.
+    """
 
     time: int = 0
+    intention_policy: str = ""
 
 
 class ProblemGroup(Record, frozen=True):

@@ -69,7 +69,7 @@ class BasicParts:
         self.network = LimitedNetwork(network, configuration, metrics.entrances[CONNECTIONS])
         self.environment = environment
         self.failed = failed
-        self.warnings = AgentWarnings()
+        self.warnings = AgentWarnings(configuration.warning_codes)
         self.servers_back = ServersBack(clock)
         self.file_writer = FileWriter(stores.files, stores.own_directory)
         self.disk_usage = DiskUsage(configuration.data_dir, stores.files, clock)

@@ -13,6 +13,7 @@ from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.measuring.link_meter import LinkMeter
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_problems import OwnProblems
+from txconsul.agent.doctor.policy_comparison import PolicyComparison
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.probes import Probes
 from txconsul.agent.doctor.problem_sender import ProblemSender
@@ -318,7 +319,9 @@ class ServingParts:
         def token() -> str:
             return basic.tokens.agent if basic.configuration.acl.sends_tokens else ""
 
-        ProblemSender(own, cluster.pools, cluster.routing, token, environment.wall_ns).setServiceParent(basic.parent)
+        policies = PolicyComparison(basic.configuration, basic.local, basic.warnings)
+        sender = ProblemSender(own, policies, cluster.pools, cluster.routing, token, environment.wall_ns)
+        sender.setServiceParent(basic.parent)
 
     def _make_timeline(self, examiner: Examiner) -> TimelineCollector:
         """Only servers record."""

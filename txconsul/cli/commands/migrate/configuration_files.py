@@ -13,10 +13,10 @@ from txconsul.agent.certificates.refusals import refused_certificates
 from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, parse
 from txconsul.agent.joining.discovery import is_discovered
 from txconsul.agent.joining.provider_plugins import find_provider
-from txconsul.agent.lifecycle.startup_validation import load_and_validate
+from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.agent.object_check.kinds import Problems, differs, fails
 from txconsul.agent.unsupported_settings import keys_without_effect
-from txconsul.configuration import AgentConfiguration
+from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AgentFlags
 from txconsul.errors import ConfigurationError
 from txconsul.records.operator.object_problems import ObjectProblem
@@ -29,7 +29,7 @@ def check_files(paths: Sequence[str]) -> tuple[AgentConfiguration | None, Proble
     # Many agents get their data directory by a flag, and each one gets a new one.
     flags = AgentFlags(values={"data_dir": os.path.join(os.devnull, "new")}, config_files=tuple(paths))
     try:
-        configuration = load_and_validate(flags, Clock(), here=False)
+        configuration = validate_configuration(load(flags, for_start=True, may_expand_later=True), Clock(), here=False)
     except ConfigurationError as error:
         refusal = fails(f"An agent does not start: {error}", "Correct that, and check again for further problems.")
         return None, [replace(refusal, kind="configuration", name=" ".join(paths))]

@@ -89,6 +89,25 @@ WARNINGS: Mapping[str, WarningWords] = {
         "Set acl.enabled = true there, and restart the agent.",
         CRITICAL,
     ),
+    codes.ACLS_NOT_ENABLED: WarningWords(
+        "ACLs are configured at {}, but not enabled",
+        "The acl block at {} denies by default or has a management or recovery token, but acl.enabled is not set. So "
+        "ACLs are off, and anyone who reaches such an agent may write.",
+        "Set acl.enabled = true there, and restart the agent. If ACLs are meant to be off, as when you only want a "
+        "default for intentions, set acl.enabled = false and reload it.",
+    ),
+    codes.ADDRESS_NOT_FOUND: WarningWords(
+        "An address template at {} has found no address",
+        "A template in addresses found no address at the start of {}, so its listener is open at client_addr instead. "
+        "The log there names the setting and the address.",
+        "Bring up the network interface or correct the template, and restart the agent.",
+    ),
+    codes.MISSING_INTENTION_POLICY: WarningWords(
+        "The service mesh at {} allows what the servers deny",
+        "The servers deny connections without an intention, but neither default_intention_policy nor "
+        "acl.default_policy is deny at {}. Proxies and native services there accept such connections.",
+        'Set default_intention_policy = "deny" there, and restart the agent.',
+    ),
     codes.WEAKER_ACLS: WarningWords(
         "Access control is weaker at {}",
         "ACLs at {} deny less than at an earlier start, or are off.",
