@@ -404,7 +404,7 @@ OPERATIONS = {
     "Config entries": [
         Usage(
             "PUT config",
-            "Writes a config entry. The response is false if `cas` does not match.",
+            "Writes a config entry. The response is false if `cas` does not match. `X-Consul-Warning` names mistakes.",
             "dc cas",
             ConfigEntry,
             bool,

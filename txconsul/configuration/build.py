@@ -25,7 +25,7 @@ from txconsul.configuration.merge import leaves
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.schema import SETTINGS
 from txconsul.configuration.sections.agent import PortsSection
-from txconsul.configuration.sections.auto_config import INTRO_TOKEN_VARIABLE, AutoConfig
+from txconsul.configuration.sections.auto_config import INTRO_TOKEN_VARIABLE, AutoConfig, AutoConfigAuthorization
 from txconsul.configuration.secured import apply_secured_settings, is_invited, secured_listeners
 from txconsul.configuration.setting_declaration import Section, Setting, sections_of
 from txconsul.configuration.sources import MergedSources
@@ -83,6 +83,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
         name: section(**_read_fields(name, values, section.derive_fields(values)))
         for name, section in _SECTIONS.items()
     }
+    _warn_of_unmapped_claims(sections["auto_config_authorization"], values)
     auto_config = _complete_auto_config(sections["auto_config"], values, expander, host)
     for message in expander.errors:
         values.add_error(message.partition(":")[0], message)
@@ -264,6 +265,15 @@ def _validate_connect(values: MergedValues) -> None:
         for text in values.strings(key):
             if parse_ip(text) is None:
                 values.warnings.append(f"Cannot parse ip {quote(text)} from {section}")
+
+
+def _warn_of_unmapped_claims(section: Section, values: MergedValues) -> None:
+    assert isinstance(section, AutoConfigAuthorization)
+    if section.enabled:
+        from txconsul.records.acl.claim_warnings import claim_assertion_warnings  # few agents need it
+
+        single, lists = section.claim_mappings, section.list_claim_mappings
+        values.warnings += claim_assertion_warnings(section.claim_assertions, single, lists)
 
 
 def _complete_auto_config(section: Section, values: MergedValues, expander: Expander, host: HostInfo) -> AutoConfig:

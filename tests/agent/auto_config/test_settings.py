@@ -54,6 +54,12 @@ class SettingsTests(ConfigurationTestCase):
         configuration = self.load(f"-config-file={self.write('a.json', json.dumps(keys))}")
         return validate_configuration(configuration, Clock(), here=False).warnings
 
+    def test_unmappedClaim(self) -> None:
+        """An assertion that names a claim without a mapping causes a warning."""
+        usual = self.validate_server()
+        (warning,) = {*self.validate_server(claim_assertions=['"${node}" not in list.retired'])} - {*usual}
+        self.assertIn('no claim is mapped to "list.retired"', warning)
+
     def test_invalidAuthorizer(self) -> None:
         """Keys and assertions are validated before the start."""
         for static, reason in [

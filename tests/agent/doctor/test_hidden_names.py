@@ -116,6 +116,7 @@ class ReportTests(SynchronousTestCase):
         reporter = MagicMock(clients=None, _with_raft=lambda report: report, with_public_facts=lambda report: report)
         for owner, names in (
             (reporter, "_find_obstacle _ping_again _flapping _not_run _entrances _unseen _warnings_of_intentions"),
+            (reporter, "_object_warnings"),
             (reporter._disk_usage, "measure"),
             (reporter._load, "wait_for_shortage"),
             (reporter._datacenters, "links same_named"),

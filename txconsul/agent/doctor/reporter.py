@@ -64,6 +64,7 @@ from txconsul.records.operator.doctor import (
 )
 from txconsul.records.operator.entrances import EntranceFailure
 from txconsul.records.operator.jobs import CATALOG, PEERS, JobStatus
+from txconsul.records.operator.object_problems import ObjectWarnings
 from txconsul.records.operator.probes import UnfinishedWork
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.records.raft.status import ProcessLimits
@@ -212,6 +213,7 @@ class Reporter:
         summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
         probing, asking = self.outcomes.run(skipped), self._datacenters.links(skipped)
         comparing = Deferred.fromCoroutine(self._datacenters.same_named())
+        examining = Deferred.fromCoroutine(self._object_warnings(authorizer))
         closed = await self.ports.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE],
             "" if self._server is None else self._server.consensus.leader_address,
@@ -221,6 +223,7 @@ class Reporter:
         not_run = await self._not_run(authorizer)
         unseen = await self._unseen(authorizer)
         of_intentions = await self._warnings_of_intentions()
+        object_warnings = await examining
         await pinging
         await measuring_links
         datacenters, same_named = await asking, await comparing
@@ -278,8 +281,17 @@ class Reporter:
             warnings=(*self._warnings.codes, *of_intentions, *self._warnings_of_replication()),
             unapplied_settings=self._warnings.unapplied_settings,
             broken_objects=None if self._restored is None else self._restored.report(authorizer),
+            object_warnings=object_warnings,
         )
         return self._with_raft(self.with_public_facts(report))
+
+    async def _object_warnings(self, authorizer: Authorizer) -> ObjectWarnings | None:
+        server = self._server
+        if server is None or not server.status.caught_up:
+            return None
+        from txconsul.agent.doctor.stored_objects import find_object_warnings  # loaded by servers at their start
+
+        return await server.slices.run(find_object_warnings(server.store, authorizer, self._configuration.acl.enabled))
 
     async def _warnings_of_intentions(self) -> tuple[str, ...]:
         """Return a warning at the leader if permissions let unmatched requests pass a wildcard's deny."""

@@ -11,6 +11,7 @@ from importlib import import_module
 
 MODULES = (
     "txconsul.acl.ignored_restrictions",
+    "txconsul.agent.doctor.stored_objects",
     "txconsul.connect.chain_targets",
     "txconsul.connect.compiled_chain",
     "txconsul.connect.envoy_validation",

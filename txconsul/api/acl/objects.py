@@ -6,23 +6,29 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 from urllib.parse import unquote_plus
 
 from msgspec import to_builtins
 from msgspec.structs import replace
+from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import IGNORED_HASH, delete_action, read_acl_body, render_or_404
 from txconsul.api.actions import API, Action, Build, Prepare, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, options_of, reads, required_name
-from txconsul.door.method_registry import METHODS, Method
-from txconsul.errors import BadRequest
+from txconsul.api.write_warnings import render_with_warnings
+from txconsul.door.method_registry import METHODS, Method, call_method
+from txconsul.errors import BadRequest, TxconsulError
 from txconsul.http.request import Request
+from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import MILLISECOND, SECOND
 from txconsul.methods.acl import login, object_writes
 from txconsul.methods.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, ROLE, ACLObject
+from txconsul.records.acl.claim_warnings import binding_rule_warnings
 from txconsul.records.acl.objects import ACLAuthMethod
+from txconsul.records.acl.requests import ACLAuthMethodGetRequest
 from txconsul.records.base import Record
 from txconsul.records.weak_decode import read_config
 
@@ -47,7 +53,7 @@ def _write_datacenter(kind: ACLObject, api: API, target: RequestTarget) -> str:
     return api.settings.datacenter if kind.is_global else datacenter(api, target)
 
 
-def _set_request_builder(kind: ACLObject, request_type: type[Record], creates: bool = False) -> Build[Record]:
+def _set_request_builder(kind: ACLObject, request_type: type[Record], creates: bool) -> Build[Record]:
     """
     Return the function that makes the request to create or update an ACL object of one kind.
 
@@ -79,6 +85,28 @@ def _method(kind: ACLObject, operation: str) -> Method[Record, Any]:
     return METHODS[f"ACL.{kind.name}{operation}"].function  # type: ignore[return-value]
 
 
+async def _write_binding_rule(api: API, call: RouteCall, request: Any) -> HTTPResponse:
+    """Write a binding rule, and respond with its warnings. They need its auth method; a failed read gives none."""
+    rule = await call_method(api.door.call, login.set_rule, request, call.context)
+    read = ACLAuthMethodGetRequest(datacenter=request.datacenter, auth_method_name=rule.auth_method)
+    method = None
+    with suppress(TxconsulError):
+        method = (await call_method(api.door.call, _method(AUTH_METHOD, "Read"), read, call.context)).value
+    return render_with_warnings(api, call, rule, [] if method is None else binding_rule_warnings(rule, method))
+
+
+def _set_action(kind: ACLObject, write: Method[Any, object], *, creates: bool) -> Action:
+    """Return the action that creates or updates an ACL object of one kind."""
+    build = _set_request_builder(kind, METHODS[write.name].request, creates)
+    if kind is not BINDING_RULE:
+        return calls(write, build)
+
+    def serve(api: API, call: RouteCall, request: Request) -> Deferred[HTTPResponse]:
+        return Deferred.fromCoroutine(_write_binding_rule(api, call, build(api, call, request)))
+
+    return Action(serve)
+
+
 def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, object], **filters: str) -> list[Route]:
     """
     The routes of one kind of ACL object, such as policies.
@@ -87,7 +115,6 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, obje
     @param filters: the query parameters that select objects of a list, by the fields of its request.
     """
     get_request, list_request, delete_request = kind.requests
-    set_request = METHODS[write.name].request
     render = render_or_404(kind.words)
     missing = f"{kind.words} {'ID' if kind.key.endswith('_id') else 'name'}"
 
@@ -117,12 +144,12 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, obje
 
     routes = [
         Route(plural, {"GET": reads(_method(kind, "List"), list_all, meta_on_error=True)}),
-        Route(path, {"PUT": calls(write, _set_request_builder(kind, set_request, creates=True))}),
+        Route(path, {"PUT": _set_action(kind, write, creates=True)}),
         Route(
             path + b"/",
             {
                 **get_action(get_by_key),
-                "PUT": calls(write, _set_request_builder(kind, set_request)),
+                "PUT": _set_action(kind, write, creates=False),
                 "DELETE": delete_action(_method(kind, "Delete"), kind.words, delete),
             },
         ),

@@ -259,7 +259,8 @@ def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) ->
         authorizer.require("read", kind.READ, "" if kind.READ in _UNNAMED else name)
 
 
-def _may_read(authorizer: Authorizer, entry: ConfigEntry) -> bool:
+def may_read_entry(authorizer: Authorizer, entry: ConfigEntry) -> bool:
+    """Return whether a token may read a config entry."""
     return _may_read_name(type(entry), entry.entry_name, authorizer)
 
 
@@ -304,7 +305,7 @@ def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> lo
         raise InvalidRequest(f"filtering not supported for config entry kind={request.kind}")
     row_filter = long_reads.filter_of(request, ServiceConfigEntry)
     index, entries = store.config_entries.index, [*store.config_entries.list(request.kind)]
-    visible = yield from long_reads.filter_readable(authorizer, entries, _may_read)
+    visible = yield from long_reads.filter_readable(authorizer, entries, may_read_entry)
     return index, (yield from long_reads.apply_filter(row_filter, visible))
 
 
@@ -354,4 +355,4 @@ def list_all(
     kinds = frozenset(request.kinds or _FIRST_KINDS)
     index, listed = store.config_entries.index, store.intentions.with_old(store.config_entries.list())
     entries = [entry for entry in listed if entry.KIND in kinds]
-    return index, (yield from long_reads.filter_readable(authorizer, entries, _may_read))
+    return index, (yield from long_reads.filter_readable(authorizer, entries, may_read_entry))

@@ -12,7 +12,7 @@ from txconsul.records.operator.datacenter_links import DatacenterLink
 from txconsul.records.operator.entrances import EntranceFailure
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.link_measurements import LinkMeasurement
-from txconsul.records.operator.object_problems import BrokenObjects
+from txconsul.records.operator.object_problems import BrokenObjects, ObjectWarnings
 from txconsul.records.operator.probes import ProbeResult, ProbeSummary, UnfinishedWork
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.raft.status import CPUShortage, ProcessLimits
@@ -220,6 +220,7 @@ class AgentReport(Record, frozen=True):
     @ivar unapplied_settings: the keys of its changed settings that need a restart.
     @ivar entrances: the failures of requests that last.
     @ivar broken_objects: at a server that has restored a snapshot.
+    @ivar object_warnings: None at a client agent, and at a server of Consul or of an older release.
     @ivar shortage, limits: only while it lacks CPU time.
     @ivar links: those that it has measured.
     @ivar outside_wan: the living servers of its datacenter that this server does not see alive in the WAN pool.
@@ -278,6 +279,7 @@ class AgentReport(Record, frozen=True):
     unapplied_settings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     entrances: Annotated[tuple[EntranceFailure, ...], OMIT_JSON, OMIT_WIRE] = ()
     broken_objects: Annotated[BrokenObjects | None, OMIT_JSON, OMIT_WIRE] = None
+    object_warnings: Annotated[ObjectWarnings | None, HIDE_JSON, OMIT_WIRE] = None
     links: Annotated[tuple[LinkMeasurement, ...], OMIT_JSON, OMIT_WIRE] = ()
     same_named: Annotated[tuple[NamedCluster, ...], HIDE_JSON, OMIT_WIRE] = ()
     outside_wan: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()

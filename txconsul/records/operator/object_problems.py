@@ -1,4 +1,4 @@
-"""What is wrong with the objects of a snapshot; see L{txconsul.agent.object_check}."""
+"""What is wrong with stored objects, and with those of a snapshot; see L{txconsul.agent.object_check}."""
 
 from __future__ import annotations
 
@@ -36,3 +36,28 @@ class BrokenObjects(Record, frozen=True):
 
     counts: dict[str, int] = {}
     examples: tuple[ObjectProblem, ...] = ()
+
+
+class WarnedObjects(Record, frozen=True):
+    """
+    The stored objects of one kind that have a warning.
+
+    @ivar texts: one for each of the first objects that the caller may read, of C{count} in all.
+    """
+
+    count: int = 0
+    texts: tuple[str, ...] = ()
+
+
+class ObjectWarnings(Record, frozen=True):
+    """
+    The probable mistakes in a server's state.
+
+    @ivar tokens: those whose secrets contain a reference. The texts are their accessor IDs.
+    @ivar has_guessable_token: one of these secrets is a reference and nothing else.
+    """
+
+    config_entries: WarnedObjects = WarnedObjects()
+    binding_rules: WarnedObjects = WarnedObjects()
+    tokens: WarnedObjects = WarnedObjects()
+    has_guessable_token: bool = False

@@ -43,10 +43,10 @@ from txconsul.methods.operator.doctor.missing.validity import check_validity
 from txconsul.methods.operator.doctor.network import check_datacenters, check_network
 from txconsul.methods.operator.doctor.primaries import check_primaries
 from txconsul.methods.operator.doctor.probes import check_probes, commits_nothing, summarize_probes, verdict
-from txconsul.methods.operator.doctor.restored_objects import check_restored_objects
 from txconsul.methods.operator.doctor.separate_clusters import check_datacenter_names
 from txconsul.methods.operator.doctor.server_summary import failure_tolerance, summarize_servers
 from txconsul.methods.operator.doctor.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
+from txconsul.methods.operator.doctor.stored_objects import check_object_warnings, check_restored_objects
 from txconsul.methods.operator.doctor.warnings import check_warnings, warning_finding
 from txconsul.methods.operator.doctor.zones import check_zones
 from txconsul.records.operator.client_problems import REMOVED_AGENT
@@ -105,6 +105,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_external_checks(examination),
         *check_feature_gates(examination),
         *check_restored_objects(examination),
+        *check_object_warnings(examination),
         *check_probes(examination, summary),
         *check_entrances(examination),
     ]

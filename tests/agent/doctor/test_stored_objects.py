@@ -1,0 +1,150 @@
+"""The warnings of writes in a cluster, and the doctor's findings about the stored objects."""
+
+from __future__ import annotations
+
+import json
+
+from msgspec.structs import replace
+from twisted.internet.defer import fail
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.agent.auto_config.intro_tokens import authorization
+from tests.agent.doctor.faults import ROOT, FaultTestCase
+from tests.agent.object_check.states import ID, State
+from tests.methods.acl.permitted import permitted
+from txconsul.agent.doctor.stored_objects import NAMED_MAX, find_object_warnings
+from txconsul.api.acl import objects
+from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.method_registry import call_method
+from txconsul.errors import NoLeader
+from txconsul.methods.operator.doctor.stored_objects import check_object_warnings
+from txconsul.records.acl.objects import ACLToken
+from txconsul.records.operator.doctor import AgentReport, Examination
+from txconsul.records.operator.object_problems import ObjectWarnings, WarnedObjects
+from txconsul.steps import finish
+
+KEYS = {"JWTValidationPubKeys": authorization()["authorization"]["static"]["jwt_validation_pub_keys"]}
+METHOD = {"Name": "m", "Type": "jwt", "Config": {**KEYS, "ListClaimMappings": {"groups": "groups"}}}
+RULE = {"AuthMethod": "m", "Selector": "guests not in list.groups", "BindType": "service", "BindName": "web"}
+WITHOUT_TLS = [{"Name": "db", "SNI": "db.example"}]
+
+
+def findings_in(state, authorizer=ALLOW_ALL, has_acls=True):
+    report = AgentReport(object_warnings=finish(find_object_warnings(state.store, authorizer, has_acls)))
+    return [*check_object_warnings(Examination(reports=(report,)))]
+
+
+def with_token(secret):
+    state = State()
+    state.tables.acl.tokens.put(secret, ACLToken(accessor_id=ID, secret_id=secret, description=secret))
+    return state
+
+
+class FindingTests(SynchronousTestCase):
+    def test_reference(self):
+        """A secret with a reference is reported by its accessor ID, and is critical if it has nothing else."""
+        for secret, severity in (
+            ("${file:root}", "critical"),
+            ("${env:root}", "critical"),
+            ("x${env:root}", "warning"),
+        ):
+            (finding,) = findings_in(with_token(secret))
+            self.assertEqual((finding.problem, finding.severity), ("reference-as-secret", severity))
+            self.assertIn(ID, finding.cause)
+            self.assertNotIn("root", repr(finding))
+
+    def test_otherSecrets(self):
+        """A secret that only resembles a reference is not reported."""
+        for secret in ("pa$$word", "${root}", "file:root"):
+            self.assertEqual(findings_in(with_token(secret)), [])
+
+    def test_withoutACLs(self):
+        """Tokens and binding rules are not reported while ACLs are off."""
+        state = with_token("${file:root}").method().binding_rule(selector="value.a != b")
+        self.assertEqual((len(findings_in(state)), findings_in(state, has_acls=False)), (2, []))
+
+    def test_hiddenACLObjects(self):
+        """Tokens and binding rules are only counted for a caller without C{acl:read}."""
+        state = with_token("${file:root}").method().binding_rule(selector="value.claim != b")
+        token, rule = findings_in(state, permitted("operator:read"))
+        for finding in (token, rule):
+            self.assertIn("1 is not named", finding.cause)
+            self.assertNotRegex(repr(finding), f"{ID}|value.claim")
+
+    def test_someHiddenEntries(self):
+        """The finding names the entries that the caller may read, and counts the others."""
+        state = State()
+        for name in ("open", "secret1", "secret2"):
+            state.entry("terminating-gateway", name, Services=WITHOUT_TLS)
+        (finding,) = findings_in(state, permitted("service:read:open"))
+        self.assertRegex(finding.cause, '^terminating-gateway "open": .* 2 more are not named')
+        self.assertNotIn("secret", repr(finding))
+
+    def test_limit(self):
+        """A report names a limited number of objects."""
+        state = State()
+        for number in range(NAMED_MAX + 1):
+            state.entry("terminating-gateway", f"g{number}", Services=WITHOUT_TLS)
+        self.assertIn("1 more is not named", findings_in(state)[0].cause)
+
+    def test_whoseReport(self):
+        """The leader's report counts, and a follower's only if the leader does not search its objects."""
+        found = ObjectWarnings(config_entries=WarnedObjects(count=1))
+        follower = AgentReport(address="f", leader="l", object_warnings=found)
+        for of_leader, count in ((ObjectWarnings(), 0), (None, 1)):
+            leader = replace(follower, address="l", object_warnings=of_leader)
+            self.assertEqual(len([*check_object_warnings(Examination(reports=(follower, leader)))]), count)
+
+
+@slow
+class ClusterTests(FaultTestCase):
+    def warning(self, agent, path, body):
+        response = agent.ask("PUT", f"/v1/{path}", body, {"X-Consul-Token": ROOT})
+        self.assertEqual(response.status, 200, response.text)
+        return response.headers.get("x-consul-warning", "")
+
+    def test_everyAgentWarns(self):
+        """The leader, a follower and a client agent warn of an unmapped claim, and not of a mapped one."""
+        self.start()
+        self.do(self.leader, "PUT", "acl/auth-method", METHOD)
+        wrong = {**RULE, "Selector": "guests not in list.grups"}
+        for agent in (self.leader, self.followers[0], self.client):
+            self.assertEqual(self.warning(agent, "acl/binding-rule", RULE), "")
+            self.assertIn("list.grups", self.warning(agent, "acl/binding-rule", wrong))
+
+    def test_failedRead(self):
+        """A rule is written without a warning if its method cannot be read afterwards."""
+        self.start(1)
+        self.do(self.leader, "PUT", "acl/auth-method", {**METHOD, "Config": KEYS})
+
+        def call_unless_read(call, method, request, context):
+            return (
+                fail(NoLeader()) if method.name == "ACL.AuthMethodRead" else call_method(call, method, request, context)
+            )
+
+        self.patch(objects, "call_method", call_unless_read)
+        self.assertEqual(self.warning(self.client, "acl/binding-rule", RULE), "")
+
+    def test_commands(self):
+        """The commands that write entries and binding rules print the warning."""
+        self.start(1)
+        self.do(self.leader, "PUT", "acl/auth-method", METHOD)
+        file = self.folder / "entry.json"
+        file.write_text(json.dumps({"Kind": "terminating-gateway", "Name": "out", "Services": WITHOUT_TLS}))
+        self.assertIn('Warning: The service "db"', self.command(self.client, "config", "write", str(file)))
+        id = self.do(self.leader, "PUT", "acl/binding-rule", RULE)["ID"]
+        for words in (["create", "-method=m", "-bind-name=web"], ["update", f"-id={id}"]):
+            printed = self.command(self.client, "acl", "binding-rule", *words, "-selector=value.a != b")
+            self.assertEqual(printed.count("Warning: The auth method"), 1)
+
+    def test_mappingRemoved(self):
+        """The doctor names a rule for as long as its method lacks the mapping."""
+        self.start()
+        self.do(self.client, "PUT", "acl/auth-method", METHOD)
+        id = self.do(self.client, "PUT", "acl/binding-rule", RULE)["ID"]
+        self.assertEqual(self.findings(self.client), [])
+        self.do(self.client, "PUT", "acl/auth-method/m", {**METHOD, "Config": KEYS})
+        self.assertIn(id, self.until_found(self.client, "unmapped-claim", 5)["Cause"])
+        self.do(self.client, "PUT", "acl/auth-method/m", METHOD)
+        self.until_found(self.client, None, 5)
