@@ -75,6 +75,20 @@ class AccessTests(BrowserTestCase):
         self.assertEqual(self.browser.execute_script("return sessionStorage.length"), 0)
         self.assertEqual(self.named("Value").get_attribute("value"), "")
 
+    def test_warningOfWrite(self) -> None:
+        """The agent's warning about a new binding rule appears beside the note of the success."""
+        key = ec.generate_private_key(ec.SECP256R1()).public_key()
+        public = key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+        self.acl("auth-method", {"Name": "tickets", "Type": "jwt", "Config": {"JWTValidationPubKeys": [public]}})
+        self.open("dc1/acls/auth-methods")
+        self.log_in()
+        self.click("tickets")
+        self.click("New binding rule")
+        self.fill("Selector", 'value["<b>"] != guest')
+        self.fill("Name", "web")
+        self.click("Save")
+        self.sees("Saved", 'maps no claim to "value.<b>"')
+
     @task("see auth methods and binding rules")
     def test_authMethod(self) -> None:
         """

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, NamedTuple, NoReturn, Protocol, TypeVar
+from typing import Any, NamedTuple, NoReturn, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -26,7 +27,7 @@ from txconsul.steps import Steps
 V = TypeVar("V")
 
 
-class StepRunner(Protocol):
+class StepRunner(typing.Protocol):
     """Runs steps, and returns their result, or a Deferred of it if they take long."""
 
     def __call__(self, steps: Steps[V], /) -> V | Deferred[V]: ...

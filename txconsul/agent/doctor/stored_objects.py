@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from txconsul.configuration.references import escape_references, is_one_reference
+from txconsul.configuration.references import has_reference, is_one_reference
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
 from txconsul.language.go.quote import quote
@@ -77,7 +77,7 @@ def _tokens(store: Store, is_readable: bool) -> Steps[tuple[WarnedObjects, bool]
     found, is_guessable = _Collector(), False
     for tokens in in_steps([*store.tables.acl.tokens.rows.values()]):
         for token in tokens:
-            if "$" in token.secret_id and escape_references(token.secret_id) != token.secret_id:
+            if has_reference(token.secret_id):
                 found.add(token.accessor_id, is_readable)
                 is_guessable |= is_one_reference(token.secret_id)
         yield
