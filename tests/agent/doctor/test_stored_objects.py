@@ -78,7 +78,7 @@ class FindingTests(SynchronousTestCase):
         for name in ("open", "secret1", "secret2"):
             state.entry("terminating-gateway", name, Services=WITHOUT_TLS)
         (finding,) = findings_in(state, permitted("service:read:open"))
-        self.assertRegex(finding.cause, '^terminating-gateway "open": .* 2 more are not named')
+        self.assertRegex(finding.cause, 'terminating-gateway "open": .* 2 more are not named')
         self.assertNotIn("secret", repr(finding))
 
     def test_limit(self):

@@ -56,7 +56,7 @@ def check_object_warnings(examination: Examination) -> Iterator[Finding]:
         yield Finding(
             problem="unmapped-claim",
             title="A binding rule names a claim that is not mapped",
-            cause=_describe(found.binding_rules),
+            cause=f"Binding rules name claims without a mapping. {_describe(found.binding_rules)}",
             action="Correct the rule with txconsul acl binding-rule update, or the mappings with txconsul acl"
             " auth-method update. Tokens that the rule has already given stay valid.",
             severity=WARNING,
@@ -66,7 +66,7 @@ def check_object_warnings(examination: Examination) -> Iterator[Finding]:
         yield Finding(
             problem="config-entry-warning",
             title="A config entry has a probable mistake",
-            cause=_describe(found.config_entries),
+            cause=f"Config entries have probable mistakes. {_describe(found.config_entries)}",
             action="Correct the entry, and write it again with txconsul config write.",
             severity=WARNING,
             area=MESH,
