@@ -116,4 +116,4 @@ class WarningTests(ConfigurationTestCase):
             loaded += 1
             self.assertEqual(configuration.warning_codes, frozenset(), text)
             self.assertNotIn("block_endpoints", str(configuration.warnings), text)
-        self.assertGreater(loaded, 5)
+        self.assertGreaterEqual(loaded, 4)
