@@ -9,7 +9,8 @@ language is that of go-bexpr 0.1.2:
   - C{not} applies to what follows it, C{and} binds closer than C{or}.
 
 Departures: an expression may have C{TEXT_MAX} characters and C{MATCHES_MAX} matches. A field without a value (a service
-without weights) has its zero value, where Consul panics. For L{LoginFields}, a missing key does not match every pattern.
+without weights) has its zero value, where Consul panics. For L{LoginFields}, a missing key does not match every
+pattern.
 
 Source: Consul's page on filtering; the behaviour of hashicorp/go-bexpr 0.1.2, which Consul 1.21 uses.
 """

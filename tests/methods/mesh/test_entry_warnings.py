@@ -35,6 +35,16 @@ class EntryTests(SynchronousTestCase):
         (warning,) = warnings_of(gateway(*services))
         self.assertIn('"db" has SNI but no CAFile', warning)
 
+    def test_tlsLimitsForSomePorts(self):
+        """A gateway's limits of TLS have no warning if one of its listeners uses TLS."""
+        plain, limits = {"Port": 80, "Services": [{"Name": "a"}]}, {"TLSMinVersion": "TLSv1_3"}
+        listeners = [plain, plain | {"Port": 443, "TLS": {"Enabled": True}}]
+        ingress = {"Kind": "ingress-gateway", "Name": "in", "TLS": limits, "Listeners": listeners}
+        plain = {"Name": "a", "Port": 80, "Protocol": "tcp"}
+        listeners = [plain, plain | {"Name": "b", "Port": 443, "TLS": {"Certificates": [{"Name": "c"}]}}]
+        api = {"Kind": "api-gateway", "Name": "api", "TLS": limits, "Listeners": listeners}
+        self.assertEqual([*warnings_of(ingress), *warnings_of(api)], [])
+
     def test_matchWithoutValue(self):
         """A warning names each kind of match that needs a value and has none."""
         for field, kinds in (("Headers", ("exact", "prefix", "suffix", "regex")), ("Query", ("exact", "regex"))):

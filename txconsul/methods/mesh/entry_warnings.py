@@ -11,8 +11,11 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from txconsul.language.go.quote import quote
+from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressGatewayConfigEntry
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.steps import Steps
 
@@ -20,6 +23,7 @@ from txconsul.steps import Steps
 WARNINGS_MAX = 10
 #: The most characters of a user's name in a warning.
 _NAME_CHARACTERS_MAX = 128
+_PLAIN_TEXT = "TLS has versions or cipher suites but is not Enabled, so clients use plain text. Add Enabled = true."
 
 
 def entry_warnings(entry: ConfigEntry) -> Steps[list[str]]:
@@ -68,9 +72,52 @@ def _matches_without_value(entry: HTTPRouteConfigEntry) -> Iterator[str]:
         yield ""
 
 
+def _jwt_without_providers(entry: ServiceIntentionsConfigEntry) -> Iterator[str]:
+    problem = "JWT has no Providers, so it requires no token. Add Providers, or remove JWT."
+    if entry.jwt is not None and not entry.jwt.providers:
+        yield problem
+    for source in filter(None, entry.sources or ()):
+        for at, permission in enumerate(source.permissions or ()):
+            is_empty = permission is not None and permission.jwt is not None and not permission.jwt.providers
+            yield f"Permissions[{at}] of the source {_quote_name(source.name)}: {problem}" if is_empty else ""
+        yield ""
+
+
+def _is_tls_on(tls: GatewayTLSConfig | None) -> bool:
+    return tls is not None and bool(tls.enabled or tls.sds)
+
+
+def _has_tls_limits(tls: GatewayTLSConfig | None) -> bool:
+    return tls is not None and bool(tls.tls_min_version or tls.tls_max_version or tls.cipher_suites)
+
+
+def _ingress_without_tls(entry: IngressGatewayConfigEntry) -> Iterator[str]:
+    """Yield a warning for limits of TLS that apply to no port. Those of the gateway may be meant for only some."""
+    if _is_tls_on(entry.tls):
+        return
+    has_tls = False
+    for listener in entry.listeners or ():
+        if _is_tls_on(listener.tls) or any(service.tls and service.tls.sds for service in listener.services or ()):
+            has_tls = True
+        elif _has_tls_limits(listener.tls):
+            yield f"The listener at port {listener.port}: {_PLAIN_TEXT}"
+        yield ""
+    if not has_tls and _has_tls_limits(entry.tls):
+        yield _PLAIN_TEXT
+
+
+def _api_gateway_without_tls(entry: APIGatewayConfigEntry) -> Iterator[str]:
+    has_tls = _is_tls_on(entry.tls) or any(listener.tls.is_enabled for listener in entry.listeners or ())
+    if not has_tls and _has_tls_limits(entry.tls):
+        yield _PLAIN_TEXT
+
+
 #: Each check with the class of the entries that it gets. A check yields warnings, and an empty text for each item of a
 #: list that may be long, since other work can run only between two of its results.
 _CHECKS: tuple[tuple[type[ConfigEntry], Callable[[Any], Iterator[str]]], ...] = (
+    (APIGatewayConfigEntry, _api_gateway_without_tls),
+    (IngressGatewayConfigEntry, _ingress_without_tls),
+    (ServiceIntentionsConfigEntry, _jwt_without_providers),
     (HTTPRouteConfigEntry, _matches_without_value),
     (TerminatingGatewayConfigEntry, _services_without_tls),
 )
