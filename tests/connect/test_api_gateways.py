@@ -164,7 +164,7 @@ class BindingTests(SynchronousTestCase):
             self.assertEqual(self.state.message("r"), text)
 
     def test_services(self) -> None:
-        """A route is valid if its last service has the right protocol."""
+        """A route with one service is valid if that service has the right protocol."""
         for service, reason, text in (
             ("db", "InvalidDiscoveryChain", "route protocol does not match targeted service protocol"),
             ("new", "Accepted", "route is valid"),
@@ -176,6 +176,31 @@ class BindingTests(SynchronousTestCase):
             self.assertEqual((found.reason, found.message), (reason, text))
         self.state.write(http_route("r", Rules=[]))
         self.assertEqual(self.state.said("http-route", "r"), {"Accepted": "NoUpstreamServicesTargeted"})
+
+    def write_rules(self, *services: str) -> None:
+        """Write the route C{r} with one rule for each service."""
+        self.state.write(gateway(), http_route("r", "gw", Rules=[{"Services": [{"Name": name}]} for name in services]))
+
+    def test_someServicesFit(self) -> None:
+        """A route is bound if any of its services fits, whichever rule has it."""
+        for services in (("shop", "db"), ("db", "shop"), ("db", "shop", "mess")):
+            self.write_rules(*services)
+            self.assertEqual(self.state.said("http-route", "r"), {"Accepted": "Accepted", "Bound gw/": "Bound"})
+
+    def test_noServiceFits(self) -> None:
+        """A route is refused if none of its services fits."""
+        self.write_rules("db", "mess")
+        said = self.state.said("http-route", "r")
+        self.assertEqual(said, {"Accepted": "InvalidDiscoveryChain", "Bound gw/": "FailedToBind"})
+
+    def test_unfitServicesNamed(self) -> None:
+        """The status of an accepted route names each service that does not fit once, with the reason."""
+        self.write_rules("db", "shop", "mess", "db")
+        self.assertEqual(
+            self.state.get("http-route", "r").status.conditions[0].message,
+            'route is valid; service "db" does not fit: route protocol does not match targeted service protocol;'
+            ' service "mess" does not fit: it is a mess',
+        )
 
     def test_conflict(self) -> None:
         """A listener for connections can have only one route, since they cannot be distinguished."""

@@ -6,7 +6,7 @@ gateways and routes. Everything is computed from the other config entries and co
 result does not depend on earlier events or leaders.
 
 Source: Consul's documentation of the C{api-gateway}, C{http-route} and C{tcp-route} configuration entries. The messages
-of the conditions are Consul's.
+of the conditions are Consul's, except for the list of a route's unfit services.
 """
 
 from __future__ import annotations
@@ -265,22 +265,26 @@ def _bind_route(route: Route, gateways: dict[str, _Gateway], protocol: Callable[
 
 
 def _accepted_condition(route: Route, protocol: Callable[[str], str]) -> Condition:
-    """Whether a route can reach its services. As in Consul, the last service decides."""
-    condition = _false_condition(
-        "Accepted", "NoUpstreamServicesTargeted", "route must target at least one upstream service", _ITSELF
-    )
-    for service in route_services(route):
-        problem = ""
-        try:
-            if not _carries(route, protocol(service)):
-                problem = "route protocol does not match targeted service protocol"
-        except InvalidRequest as error:
-            problem = str(error)
-        if problem:
-            condition = _false_condition("Accepted", "InvalidDiscoveryChain", problem, _ITSELF)
-        else:
-            condition = _true_condition("Accepted", "Accepted", "route is valid", _ITSELF)
-    return condition
+    """
+    Accept a route if any of its services fits, and name those that do not. In Consul the last service decides, so one
+    service without a protocol can take down all rules.
+    """
+    problems = {service: _service_problem(route, service, protocol) for service in route_services(route)}
+    if not problems:
+        text = "route must target at least one upstream service"
+        return _false_condition("Accepted", "NoUpstreamServicesTargeted", text, _ITSELF)
+    if all(problems.values()):
+        return _false_condition("Accepted", "InvalidDiscoveryChain", problems[route_services(route)[-1]], _ITSELF)
+    unfit = [f"service {quote(service)} does not fit: {problem}" for service, problem in problems.items() if problem]
+    return _true_condition("Accepted", "Accepted", "; ".join(["route is valid", *unfit]), _ITSELF)
+
+
+def _service_problem(route: Route, service: str, protocol: Callable[[str], str]) -> str:
+    """Return why a service does not fit a route; empty if it fits."""
+    try:
+        return "" if _carries(route, protocol(service)) else "route protocol does not match targeted service protocol"
+    except InvalidRequest as error:
+        return str(error)
 
 
 def route_services(route: Route) -> list[str]:
