@@ -62,6 +62,8 @@ class ChainParameters(NamedTuple):
     @ivar datacenter: of the proxy.
     @ivar trust_domain: of the mesh.
     @ivar protocol, connect_timeout, mesh_gateway: override the config entries; in ns, and the mode of mesh gateways.
+    @ivar is_validation: whether the chain decides which entries are refused. All servers must refuse the same ones, so
+        a local resolver's redirect and default subset then apply to a peer's service of the same name, as in Consul.
     """
 
     datacenter: str = "dc1"
@@ -69,10 +71,11 @@ class ChainParameters(NamedTuple):
     protocol: str = ""
     connect_timeout: int = 0
     mesh_gateway: str = ""
+    is_validation: bool = False
 
 
 #: Chains are validated for a datacenter with this name, because the rules are the same in all.
-ANYWHERE = ChainParameters()
+ANYWHERE = ChainParameters(is_validation=True)
 
 
 def missing_protocol_hint(read: Callable[[str, str], ConfigEntry | None], service: str) -> str:
@@ -114,6 +117,10 @@ class ChainTargets:
 
     def _entry(self, kind: type[E], name: str) -> E | None:
         return as_kind(self._entries.get((kind.KIND, name)), kind)
+
+    def _stays_at_peer(self, place: ChainTarget) -> bool:
+        """Return whether a target is a peer's, to which no local redirect or default subset applies."""
+        return bool(place.peer) and not self._setting.is_validation
 
     def record_protocol(self, service: str) -> None:
         """
@@ -165,6 +172,8 @@ class ChainTargets:
             resolver = self._entry(ServiceResolverConfigEntry, place.service)
             if resolver is None:
                 return place, ServiceResolverConfigEntry(name=place.service)
+            if self._stays_at_peer(place):
+                return place, resolver
             order.append(place.id)
             if place.id in order[:-1]:
                 raise InvalidRequest(f"detected circular resolver redirect: [{' -> '.join(order)}]")
@@ -191,7 +200,8 @@ class ChainTargets:
         """Replace parts of a target. A different service has different subsets."""
         other = service and service != place.service
         service, subset = service or place.service, subset or ("" if other else place.subset)
-        if peer:  # an imported service has no subsets, so any previous subset is dropped
+        if peer:  # an imported service has no subsets, but Consul validates the previous one
+            subset = subset if self._setting.is_validation else ""
             return self._peered.setdefault((service, peer), ChainTarget(service, subset, peer=peer))
         return ChainTarget(service, subset, datacenter or place.datacenter or self._setting.datacenter)
 
@@ -212,11 +222,17 @@ class ChainTargets:
             others = [self._rewrite(place, service, subset)]
         targets = []
         for other in others:
-            if other != place:
+            if other == place:
+                continue
+            try:
                 other, its_resolver = self._follow_redirects(other)
                 if its_resolver is not None:
                     self._add_target(other, its_resolver)
-                targets.append(other.id)
+            except InvalidRequest:
+                if self._stays_at_peer(place):  # validation may have checked the default subset's rule instead
+                    continue
+                raise
+            targets.append(other.id)
         return (
             DiscoveryFailover(policy=rule.policy or self._defaults.failover_policy, targets=tuple(targets))
             if targets
@@ -237,7 +253,8 @@ class ChainTargets:
         defaults = self._entry(ServiceConfigEntry, place.service) or ServiceConfigEntry()
         sni, mode, directly = defaults.external_sni, "", False
         if sni:
-            _check_external(place.service, resolver)
+            if not self._stays_at_peer(place):
+                _check_external(place.service, resolver)
         else:
             proxy_defaults = self._defaults
             mode = self._apply_override("mesh_gateway", defaults.mesh_gateway.mode or proxy_defaults.mesh_gateway.mode)
