@@ -9,8 +9,10 @@ from __future__ import annotations
 import ipaddress
 import socket
 import struct
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 from txconsul.system import IS_LINUX
 
@@ -23,7 +25,7 @@ class Interface:
     @ivar address: with its network.
     @ivar up: the interface is up.
     @ivar loopback: it is a loopback interface.
-    @ivar default: the default route leads through it.
+    @ivar default: the preferred default route leads through it.
     @ivar flags: further flags, by their names in Go.
     """
 
@@ -35,6 +37,12 @@ class Interface:
     flags: frozenset[str] = frozenset()
 
 
+class _Route(NamedTuple):
+    interface: str
+    flags: int
+    metric: int
+
+
 _AF_NETLINK = 16
 _RTM_GETLINK, _RTM_GETADDR = 18, 22
 _NLMSG_ERROR, _NLMSG_DONE = 2, 3
@@ -43,6 +51,9 @@ _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _IFLA_IFNAME = 3
 _IFF_UP, _IFF_LOOPBACK = 0x1, 0x8
 _IFF_OTHERS = {0x2: "broadcast", 0x10: "point-to-point", 0x40: "running", 0x1000: "multicast"}
+_RTF_GATEWAY = 0x2
+#: The number of possible metrics. Some kernels print the upper half as negative numbers.
+_METRICS = 1 << 32
 
 
 def read_interfaces() -> list[Interface]:
@@ -73,7 +84,7 @@ def _read_by_netlink() -> list[Interface]:
         for body in _dump_table(_RTM_GETLINK, struct.pack("=BxHiII", socket.AF_UNSPEC, 0, 0, 0, 0)):
             _, _, index, flags, _ = struct.unpack_from("=BxHiII", body)
             links[index] = (_parse_attributes(body[16:]).get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(), flags)
-        routes = _default_route_interfaces()
+        default = default_interface(_read_routes("/proc/net/route"), _read_routes("/proc/net/ipv6_route"))
         numbered_interfaces = []
         for body in _dump_table(_RTM_GETADDR, struct.pack("=BBBBi", socket.AF_UNSPEC, 0, 0, 0, 0)):
             family, prefix, _, _, index = struct.unpack_from("=BBBBi", body)
@@ -85,7 +96,7 @@ def _read_by_netlink() -> list[Interface]:
             address = ipaddress.ip_interface((packed, prefix))
             up, loopback = bool(flags & _IFF_UP), bool(flags & _IFF_LOOPBACK)
             others = frozenset(word for bit, word in _IFF_OTHERS.items() if flags & bit)
-            numbered_interfaces.append((index, Interface(name, address, up, loopback, name in routes, others)))
+            numbered_interfaces.append((index, Interface(name, address, up, loopback, name == default, others)))
     except (OSError, struct.error):  # a sandbox may forbid netlink
         return []
     return [interface for _, interface in sorted(numbered_interfaces, key=lambda numbered: numbered[0])]
@@ -121,21 +132,37 @@ def _parse_attributes(data: bytes) -> dict[int, bytes]:
     return attributes
 
 
-def _default_route_interfaces() -> set[str]:
-    """Names of the interfaces that default routes lead through."""
-    names = set()
-    for path, destination, is_ipv6 in (("/proc/net/route", 1, 0), ("/proc/net/ipv6_route", 0, 1)):
-        try:
-            lines = Path(path).read_text(encoding="ascii").splitlines()
-        except OSError:
-            continue
-        for line in lines:
-            fields = line.split()
-            if len(fields) < 8 or set(fields[destination]) != {"0"}:
-                continue
-            if is_ipv6:
-                if fields[1] == "00" and fields[-1] != "lo":
-                    names.add(fields[-1])
-            elif set(fields[7]) == {"0"}:
-                names.add(fields[0])
-    return names
+def _read_routes(path: str) -> str:
+    """Read a routing table of the kernel; it is empty if the kernel lacks its protocol."""
+    try:
+        return Path(path).read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return ""
+
+
+def default_interface(ipv4_table: str, ipv6_table: str) -> str | None:
+    """
+    Return the interface of the preferred default route; None if there is none.
+
+    IPv4 comes first, then a route with a gateway, then the lowest metric, then the kernel's order. So wherever Consul
+    finds a default route, this is the same one.
+
+    @param ipv4_table, ipv6_table: the texts of C{/proc/net/route} and C{/proc/net/ipv6_route}.
+    """
+    routes = [*_ipv4_default_routes(ipv4_table)] or [*_ipv6_default_routes(ipv6_table)]
+    routes.sort(key=lambda route: (not route.flags & _RTF_GATEWAY, route.metric))
+    return routes[0].interface if routes else None
+
+
+def _ipv4_default_routes(table: str) -> Iterator[_Route]:
+    for line in table.splitlines():
+        match line.split():
+            case [name, "00000000", _, flags, _, _, metric, "00000000", *_] if name != "*":  # "*" discards packets
+                yield _Route(name, int(flags, 16), int(metric) % _METRICS)
+
+
+def _ipv6_default_routes(table: str) -> Iterator[_Route]:
+    for line in table.splitlines():
+        match line.split():
+            case [_, "00", _, _, _, metric, _, _, flags, name] if name != "lo":  # "lo" discards packets
+                yield _Route(name, int(flags, 16), int(metric, 16))
