@@ -1,7 +1,7 @@
 """
 Send the metrics of each interval to statsd, DogStatsD and statsite.
 
-Counters are sent as their sum. Of a sample, the newest values are sent, with the share that they are of all.
+Counters are sent as their sum. Of a sample, the newest values are sent, and each stands for a whole number of values.
 
 Source: Consul's documentation of C{telemetry}; what Consul 1.21 sends.
 """
@@ -39,6 +39,9 @@ WAITING_BYTES_MAX = 4 * 1024 * 1024
 _SEPARATORS = re.compile(r"[\s:|,\ud800-\udfff]")
 
 UNIX = "unix://"
+#: Added to the number of values that a rate stands for, so that rounding the rate cannot bring C{1/rate} below it.
+_COUNT_MARGIN = 0.0001
+_COUNT_MARGIN_DIGITS = 4
 _TOO_SLOW = "the receiver reads too slowly"
 
 FormatLines = Callable[[Iterable[Reported]], Iterator[bytes]]
@@ -48,10 +51,9 @@ def statsd_lines(reported: Iterable[Reported]) -> Iterator[bytes]:
     """The lines for statsd and statsite. Values of labels become parts of the name."""
     for metric in reported:
         name = _sanitize(".".join([metric.name, *[value for _, value in metric.labels]]))
-        share = f"|@{metric.share:.6f}" if metric.share < 1 else ""
-        for value in metric.values:
+        for value, rate in _values_with_rates(metric):
             if not math.isnan(value):
-                yield f"{name}:{value:f}|{metric.kind}{share}\n".encode()
+                yield f"{name}:{value:f}|{metric.kind}{rate}\n".encode()
 
 
 def dogstatsd_lines(reported: Iterable[Reported], tags: Sequence[str]) -> Iterator[bytes]:
@@ -59,13 +61,36 @@ def dogstatsd_lines(reported: Iterable[Reported], tags: Sequence[str]) -> Iterat
     for metric in reported:
         name = _sanitize(metric.name_without_host)
         labels = [f"{_sanitize(key)}:{_sanitize(value)}" if value else _sanitize(key) for key, value in metric.labels]
-        ending = f"|@{metric.share:.6f}" if metric.share < 1 else ""
-        if tags or labels:
-            ending += f"|#{','.join([*tags, *labels])}"
-        for value in metric.values:
+        ending = f"|#{','.join([*tags, *labels])}" if tags or labels else ""
+        for value, rate in _values_with_rates(metric):
             if not math.isnan(value):
                 text = f"{value:f}" if metric.kind == "ms" else f"{value:.6f}".rstrip("0").rstrip(".")
-                yield f"{name}:{text}|{metric.kind}{ending}\n".encode()
+                yield f"{name}:{text}|{metric.kind}{rate}{ending}\n".encode()
+
+
+def _values_with_rates(metric: Reported) -> Iterable[tuple[float, str]]:
+    """
+    Pair each value with the field for its rate. Some receivers round C{1/rate}, so each value stands for a whole number
+    of values, and these numbers add up to all values of the interval.
+    """
+    sent = len(metric.values)
+    count, rest = divmod(round(sent / metric.share), sent) if sent and metric.share < 1 else (1, 0)
+    rates = [_rate_field(count)] * (sent - rest) + [_rate_field(count + 1)] * rest
+    return zip(metric.values, rates, strict=True)
+
+
+def _rate_field(count: int) -> str:
+    """
+    Format the rate of a value that stands for C{count} values. C{1/rate} gives it, rounded down or to the nearest.
+
+    >>> _rate_field(1), _rate_field(4), _rate_field(6)
+    ('', '|@0.250000', '|@0.166664')
+    """
+    if count == 1:
+        return ""
+    digits = _COUNT_MARGIN_DIGITS + 2 * len(str(count))  # an error in the rate changes 1/rate by count² times as much
+    rate = f"{1 / count:.{digits}f}"
+    return f"|@{rate}" if 1 / float(rate) == count else f"|@{1 / (count + _COUNT_MARGIN):.{digits}f}"
 
 
 def _sanitize(text: str) -> str:

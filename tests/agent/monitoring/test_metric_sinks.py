@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.monitoring.metric_sinks import MetricSink, sinks_for
-from txconsul.metrics.metrics import Gauge, Metrics
+from txconsul.metrics.metrics import Gauge, Metrics, Reported
 from txconsul.metrics.prefix_filter import PrefixRules
 from txconsul.providers.statsd import (
     BATCH_PACKETS,
@@ -79,6 +79,15 @@ class FormatTests(SynchronousTestCase):
         sample.roll(10.0)
         taken.add(7)
         self.assertEqual(list(statsd_lines(sample.statsd_metrics())), [b"consul.took:7.000000|ms\n"])
+
+    def test_wholeCounts(self) -> None:
+        """The values of a sample add up to its count, whether a receiver rounds C{1/rate} down or to the nearest."""
+        for count in (128, 129, 250, 255, 256, 257, 128 * 6, 128 * 93, 12_345, 128 * 100_000, 987_654_321):
+            reported = [Reported("ms", "took", "took", (), [1.0] * 128, 128 / count)]
+            for lines in (statsd_lines(reported), dogstatsd_lines(reported, ["a:b"])):
+                rates = [float(line.partition(b"|@")[2].partition(b"|")[0] or 1) for line in lines]
+                for rounded in (int, round):
+                    self.assertEqual(sum(rounded(1 / rate) for rate in rates), count)
 
     def test_clientsText(self) -> None:
         """Text of clients cannot add lines, values or tags."""
