@@ -12,6 +12,7 @@ from tests.agent.object_check.states import ID, State
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.codec.config_entry import entry_from
 from txconsul.codec.gomsgpack import pack
+from txconsul.connect.ca_settings import AuthoritySettings, state_id
 from txconsul.records.acl.objects import ACLLink, ACLToken
 from txconsul.records.catalog.prepared_queries import PreparedQuery, QueryTemplateOptions, ServiceQuery
 from txconsul.records.catalog.services import ExposeConfig
@@ -337,6 +338,28 @@ class CheckTests(SynchronousTestCase):
         for text, expected in (("", ()), ('default_intention_policy = "deny"', (OVERRIDES,))):
             path.write_text(f'server = true\nbind_addr = "127.0.0.1"\n{text}')
             self.assert_findings(archive, expected, f"-config-file={path}")
+
+    def test_roleOfAuthority(self):
+        """An authority that works only in a secondary is reported only with the files of the primary's server."""
+        state = State()
+        [row] = state.tables.ca_builtin.rows.values()
+        key = state_id(AuthoritySettings(), False)
+        without_key(state).tables.ca_builtin.put(key, replace(row, id=key, intermediate_cert=row.root_cert))
+        archive, path = state.archive(), Path(self.mktemp() + ".hcl")
+        for text, expected in (
+            ("server = true", ["fails certificate authority consul"]),
+            ('server = true\nprimary_datacenter = "dc2"', []),
+            ('server = true\ndatacenter = "dc2"', []),
+            ("server = false", []),
+        ):
+            path.write_text(f'bind_addr = "127.0.0.1"\n{text}')
+            self.assert_findings(archive, expected, f"-config-file={path}")
+
+    def test_brokenAuthorityWithClientFile(self):
+        """An authority that fails in both roles is reported with a client agent's file too."""
+        path = Path(self.mktemp() + ".hcl")
+        path.write_text('bind_addr = "127.0.0.1"')
+        self.assert_findings(without_key(State()).archive(), ["fails certificate authority"], f"-config-file={path}")
 
     def test_unknownRecord(self):
         """A snapshot of Consul Enterprise has records of further types."""

@@ -42,7 +42,7 @@ def problems_of_state(store: Store, configuration: AgentConfiguration | None, pr
     """
     Build the objects of a state. Their network is in memory and has no other host, so not even a plugin reaches one.
 
-    @param configuration: that of a server, if it is known.
+    @param configuration: that of an agent, if it is known.
     """
     network, worker = Wire(Clock(), Random(0)).host("check", "127.0.0.1"), Inline()
     servers = store.catalog.service_nodes(SERVERS_SERVICE)[1]
@@ -50,7 +50,7 @@ def problems_of_state(store: Store, configuration: AgentConfiguration | None, pr
     context = CheckContext(
         store=store,
         datacenter=datacenter,
-        is_primary=None if configuration is None else configuration.datacenter == configuration.primary_datacenter,
+        is_primary=_is_primary(configuration, datacenter),
         default_allow=configuration is not None and configuration.acl.default_policy == "allow",
         intention_policy=(configuration.default_intention_policy or configuration.acl.default_policy)
         if configuration
@@ -66,3 +66,13 @@ def problems_of_state(store: Store, configuration: AgentConfiguration | None, pr
     if isinstance(result, Failure):
         result.raiseException()
     return result
+
+
+def _is_primary(configuration: AgentConfiguration | None, datacenter: str) -> bool | None:
+    """
+    Return whether a datacenter is the primary; None if that is not known. Only the files of its servers tell it,
+    because those of client agents need not name the primary.
+    """
+    if configuration is None or not configuration.server or configuration.datacenter != datacenter:
+        return None
+    return datacenter == configuration.primary_datacenter
