@@ -25,7 +25,7 @@ from tests.agent.configuring import ConfigurationTestCase
 from tests.omissions import restrictions
 from tests.omissions.restrictions import Restriction
 from tests.xds.example_entries import BASE, SERVICES
-from tests.xds.test_entry_fields import current_resources
+from tests.xds.snapshots import current_resources
 from txconsul.agent.auto_config.authorizer import StaticAuthorizer
 from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream

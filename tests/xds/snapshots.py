@@ -32,6 +32,7 @@ from txconsul.xds.builders.upstreams import (
     service_target,
 )
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy, make_proxy
+from txconsul.xds.envoy_protobuf import FILTER, LISTENER, delimited
 from txconsul.xds.kinds.sidecar import Sidecar
 from txconsul.xds.output import Output, ProxyResources
 from txconsul.xds.proxy_config import upstream_settings
@@ -92,6 +93,14 @@ def configuration(snapshot: ConfigSnapshot) -> ProxyResources:
     for error in result.faults.values():
         raise error
     return result
+
+
+def current_resources(configuration: ProxyResources) -> object:
+    """Return the resources without the rules of old filter chains, which depend on the earlier entries."""
+    resources = configuration.resources
+    listeners = b"".join(listener.data for listener in resources[LISTENER].values())
+    rules = {name: one for name, one in resources[FILTER].items() if delimited(1, name.encode()) in listeners}
+    return {**resources, FILTER: rules}
 
 
 def generated(snapshot: ConfigSnapshot) -> dict[str, dict[str, Any]]:

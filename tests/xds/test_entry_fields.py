@@ -22,12 +22,12 @@ from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from tests.xds.example_entries import BASE, EXAMPLES, EXCEPTIONS, SERVICES, VALUES, Entry
 from tests.xds.record_fields import Field, fields_of, object_at, places
+from tests.xds.snapshots import current_resources
 from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream
 from txconsul.records.base import DURATION_INPUT, DURATION_TEXT
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.rate_limits import LIMIT_KINDS
 from txconsul.xds.builders import filters, inbound
-from txconsul.xds.envoy_protobuf import FILTER, LISTENER, delimited
 from txconsul.xds.output import ProxyResources
 
 #: The kinds that nobody may write, with the errors.
@@ -79,14 +79,6 @@ def variants(example: Entry, field: Field) -> Iterator[tuple[Entry, Entry]]:
 def is_named(name: str, lines: Iterable[str]) -> bool:
     """Whether a line of the log has the name of a field, in any spelling."""
     return any(re.search(rf"\b{name}\b", line.replace("_", ""), re.IGNORECASE) for line in lines)
-
-
-def current_resources(configuration: ProxyResources) -> object:
-    """Return the resources without the rules of old filter chains, which depend on the earlier entries."""
-    resources = configuration.resources
-    listeners = b"".join(listener.data for listener in resources[LISTENER].values())
-    rules = {name: one for name, one in resources[FILTER].items() if delimited(1, name.encode()) in listeners}
-    return {**resources, FILTER: rules}
 
 
 @slow
