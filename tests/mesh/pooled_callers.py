@@ -27,7 +27,6 @@ class Change(NamedTuple):
 
     @ivar denied: the caller whose requests it denies, also on open connections.
     @ivar text: what the configuration of an Envoy contains only after the change.
-    @ivar keeps_listeners: whether it must drain no connection.
     """
 
     name: str
@@ -35,7 +34,6 @@ class Change(NamedTuple):
     undo: Callable[[], object]
     denied: str = ""
     text: str = ""
-    keeps_listeners: bool = False
 
 
 class PooledCallers:
@@ -98,15 +96,9 @@ class PooledCallers:
             configs += [envoy.config(kind) for kind in ("dynamic_route_configs", "dynamic_active_clusters")]
         return text in json.dumps(configs)
 
-    def connections(self, kind: str) -> int:
-        """Return the C{active} or C{total} number of connections from the callers."""
-        return self._sum(rf"^listener\.[\d._]+\.downstream_cx_{kind}$")
-
-    def drained_listeners(self) -> int:
-        """Return how often the listener of a sidecar has changed."""
-        return sum(sum(envoy.stats(r"^listener_manager\.listener_modified$").values()) for envoy in self._called[:2])
-
-    def _sum(self, pattern: str) -> int:
+    def connections(self) -> int:
+        """Return the number of open connections from the callers."""
+        pattern = r"^listener\.[\d._]+\.downstream_cx_active$"
         return sum(sum(envoy.stats(pattern).values()) for envoy in self._called)
 
 
@@ -114,10 +106,10 @@ def changes(mesh: PooledCallers) -> Iterator[Change]:
     """Yield each kind of change. The last ones meet connections of several old filter chains."""
     cluster, intend, defaults = mesh.cluster, mesh.set_intentions, mesh.set_defaults
     deny = {"Action": "deny"}
-    yield Change("an intention", partial(intend, deny), intend, "web", keeps_listeners=True)
+    yield Change("an intention", partial(intend, deny), intend, "web")
     other_path = {"Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/other"}}]}
     # The gateway's old chain does not normalize paths, so only a plain deny reaches it.
-    yield Change("a permission", partial(_permit_at_sidecars, mesh, other_path), intend, "web", keeps_listeners=True)
+    yield Change("a permission", partial(_permit_at_sidecars, mesh, other_path), intend, "web")
 
     keys = cluster.application("keys")
     keys.respond = lambda request: Response(body=mesh.issuer.key_set)

@@ -2,17 +2,35 @@
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
-from contextlib import closing
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
 from typing import Any
 
 from tests.mesh.envoy_json import envoy_address
-from tests.mesh.harness import Address, MeshTestCase, Service
+from tests.mesh.harness import Address, MeshTestCase, Service, new_address
 from tests.mesh.harness.client import LongRequest
 from tests.mesh.jwt_issuer import Issuer, requiring
 from tests.mesh.pooled_callers import CALLERS, SERVICES, PooledCallers, changes
 from txconsul.xds.envoy_protobuf import URLS
+
+
+def set_own_listener(service: Service, routes: list[dict[str, Any]], **chain: Any) -> None:
+    """Give a sidecar a public listener from JSON. @param chain: more fields of its filter chain."""
+    manager = {
+        "@type": URLS["HttpConnectionManager"],
+        "stat_prefix": "own",
+        "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": routes}]},
+        "http_filters": [{"name": "router", "typed_config": {"@type": URLS["Router"]}}],
+    }
+    chains = [{"filters": [{"name": "http", "typed_config": manager}], **chain}]
+    listener = {"@type": URLS["Listener"], "address": envoy_address(service.address), "filter_chains": chains}
+    proxy = service.definition["Connect"]["SidecarService"]["Proxy"]
+    proxy["Config"] = {"envoy_public_listener_json": json.dumps(listener)}
+    service.cluster.register(service.definition)
 
 
 class ChangeTests(MeshTestCase):
@@ -23,22 +41,16 @@ class ChangeTests(MeshTestCase):
         mesh = PooledCallers(self.cluster)
         everything = {(caller, name): 200 for caller in CALLERS for name in SERVICES}
         self.assertEventually(mesh.statuses, everything)
-        connections = mesh.connections("active")
+        connections = mesh.connections()
         for change in changes(mesh):
             streams = mesh.open_streams()
-            opened = mesh.connections("total")
             change.make()
             self.expect(mesh, change.name, everything, change.denied, change.text, is_present=True)
-            if change.keeps_listeners:
-                self.assertEqual(mesh.drained_listeners(), 0, change.name)
-            else:
-                mesh.reconnect("shop")  # now one caller has connections from before the change, and one from after it
+            mesh.reconnect("shop")  # now one caller has connections from before the change, and one from after it
             change.undo()
             self.expect(mesh, f"the undo of {change.name}", everything, change.denied, change.text, is_present=False)
-            if change.keeps_listeners:  # with HTTP/1.1, the stream has taken a caller's connection
-                self.assertLessEqual(mesh.connections("total") - opened, len(streams), change.name)
             self.assertEqual([stream.finish() for stream in streams], [200] * len(streams), change.name)
-            self.assertEventually(lambda: mesh.connections("active") <= connections + len(SERVICES), True)
+            self.assertEventually(lambda: mesh.connections() <= connections + len(SERVICES), True)
 
     def expect(
         self, mesh: PooledCallers, name: str, allowed: dict[Any, int], denied: str, text: str, *, is_present: bool
@@ -128,20 +140,115 @@ class RulesTests(MeshTestCase):
             {"match": {"prefix": prefix}, "route": {"cluster": "local_app"}, "typed_per_filter_config": config}
             for prefix, config in (("/health", off), ("/", None))
         ]
-        manager = {
-            "@type": URLS["HttpConnectionManager"],
-            "stat_prefix": "own",
-            "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": routes}]},
-            "http_filters": [{"name": "router", "typed_config": {"@type": URLS["Router"]}}],
-        }
-        chains = [{"filters": [{"name": "http", "typed_config": manager}]}]
-        listener = {"@type": URLS["Listener"], "address": envoy_address(db.address), "filter_chains": chains}
-        proxy = db.definition["Connect"]["SidecarService"]["Proxy"]
-        proxy["Config"] = {"envoy_public_listener_json": json.dumps(listener)}
-        self.cluster.register(db.definition)
+        set_own_listener(db, routes)
         self.cluster.deny("web", "db")
         db.start_envoy()
         self.assertEventually(lambda: [upstream.get(path).status for path in ("/health", "/")], [200, 403])
+
+
+class DrainTests(MeshTestCase):
+    """C{web} has a long request to C{db}, whose Envoy has a drain time of a second."""
+
+    def start(self, proxy: Service, *others: str) -> dict[str, Address]:
+        """Start the Envoy for C{db} and other services. Return the addresses at which C{web} reaches them."""
+        for name in ("db", *others):
+            self.cluster.allow("web", name)
+        proxy.start_envoy(options=("--drain-time-s", "1"))
+        upstreams = self.cluster.service("web", upstreams=["db", *others]).upstreams
+        self.assertEventually(lambda: {upstream.get().status for upstream in upstreams.values()}, {200})
+        return upstreams
+
+    def open_stream(self, proxy: Service, upstream: Address) -> LongRequest:
+        """Start a long request, and wait until the proxy has passed it on."""
+
+        def active() -> int:
+            return sum(proxy.envoy.stats(r"^cluster\.(local_app|.*\.consul)\.upstream_rq_active$").values())
+
+        before, stream = active(), LongRequest(upstream)
+        self.assertEventually(active, before + 1)
+        return stream
+
+    def assertDenyEndsStream(self, proxy: Service, upstream: Address) -> None:
+        stream = self.open_stream(proxy, upstream)
+        self.cluster.deny("web", "db")
+        self.assertEqual(stream.wait(), 503)
+
+    def test_sidecar(self) -> None:
+        """A deny ends the caller's stream at a sidecar."""
+        db = self.cluster.service("db", "http", envoy=False)
+        self.assertDenyEndsStream(db, self.start(db)["db"])
+
+    def test_ownListener(self) -> None:
+        """A deny ends the caller's stream at a listener from JSON, whose chain keeps its own metadata."""
+        db = self.cluster.service("db", "http", envoy=False)
+        routes = [{"match": {"prefix": "/"}, "route": {"cluster": "local_app"}}]
+        set_own_listener(db, routes, metadata={"filter_metadata": {"own": {"team": "storage"}}})
+        self.assertDenyEndsStream(db, self.start(db)["db"])
+        db.envoy.wait_for_config('"team": "storage"')
+
+    def test_terminatingGateway(self) -> None:
+        """A deny at a terminating gateway ends the streams of that service only."""
+        for name in ("db", "other"):
+            self.cluster.write(Kind="service-defaults", Name=name, Protocol="http")
+            self.cluster.external_service(name)
+        self.cluster.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "db"}, {"Name": "other"}])
+        gateway = self.cluster.gateway("terminating-gateway", "out", envoy=False)
+        upstreams = self.start(gateway, "other")
+        other = self.open_stream(gateway, upstreams["other"])
+        self.assertDenyEndsStream(gateway, upstreams["db"])
+        self.assertEqual(other.finish(), 200)
+
+
+class ReplacedListenerTests(MeshTestCase):
+    """The TCP listener of the gateway C{in} changes between two services."""
+
+    def assertPortStaysOpen(self, port: Address, write: Callable[[str], object]) -> None:
+        """@param write: gives the port to the service with a name."""
+        for name in ("blue", "green"):
+            self.cluster.allow("in", name)
+            self.cluster.service(name)
+
+        def switch(name: str) -> None:
+            write(name)
+            self.assertEventually(port.send, f"{name}: hello".encode())
+
+        def keep_connecting() -> None:
+            while not done.wait(0.001):
+                with port.connect() as connection, contextlib.suppress(ConnectionResetError):
+                    connection.sendall(b"hello")
+                    connection.recv(1)
+
+        switch("blue")
+        done = Event()
+        with ThreadPoolExecutor(1) as pool:
+            connecting = pool.submit(keep_connecting)
+            try:
+                for name in ("green", "blue") * 2:
+                    switch(name)
+            finally:
+                done.set()
+            connecting.result()
+
+    def test_ingressGateway(self) -> None:
+        """An ingress gateway refuses no connection."""
+        port = new_address(self.cluster.gateway("ingress-gateway", "in").address.host)
+
+        def write(name: str) -> None:
+            listener = {"Port": port.port, "Protocol": "tcp", "Services": [{"Name": name}]}
+            self.cluster.write(Kind="ingress-gateway", Name="in", Listeners=[listener])
+
+        self.assertPortStaysOpen(port, write)
+
+    def test_apiGateway(self) -> None:
+        """An API gateway refuses no connection."""
+        port = new_address(self.cluster.gateway("api-gateway", "in").address.host)
+        listener = {"Name": "sql", "Port": port.port, "Protocol": "tcp"}
+        self.cluster.write(Kind="api-gateway", Name="in", Listeners=[listener])
+
+        def write(name: str) -> None:
+            self.cluster.write(Kind="tcp-route", Name="db", Parents=[{"Name": "in"}], Services=[{"Name": name}])
+
+        self.assertPortStaysOpen(port, write)
 
 
 class GatewayTests(MeshTestCase):
@@ -182,7 +289,7 @@ class OpenConnectionTests(MeshTestCase):
         self.cluster.allow("web", "new")
         upstream = web.upstreams["db"]
         self.assertEventually(lambda: upstream.get("/").status, 200)
-        with closing(http.client.HTTPConnection("db")) as client:
+        with contextlib.closing(http.client.HTTPConnection("db")) as client:
             client.sock, client.auto_open = upstream.connect(), 0
 
             def status(path: str) -> int:

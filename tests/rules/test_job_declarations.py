@@ -26,7 +26,7 @@ LOOPS_WITHOUT_JOB = {
     "it works for a request or a stream, which gets its errors": """
         agent.doctor agent.grpc_services agent.introspection.profiles agent.listeners agent.mesh.blocking_watch
         agent.mesh.gateway_queries agent.mesh.peer_queries agent.mesh.prepared_queries agent.mesh.update_rate
-        agent.mesh.queries agent.mesh.xds_stream agent.requests agent.timed_calls
+        agent.mesh.queries agent.mesh.xds_server agent.mesh.xds_stream agent.requests agent.timed_calls
         agent.server.native_tls agent.streaming agent.tokens consensus.applier consensus.leadership_transfer
         consensus.proposals leader.mesh.concurrency_limit leader.mesh.leaf_signing leader.peering.tokens
         leader.secure.redemption providers.kubernetes providers.oidc.exchange_queue

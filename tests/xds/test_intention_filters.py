@@ -122,8 +122,8 @@ class ChainTests(SynchronousTestCase):
             self.configure(sidecar(proxy=proxy))
             self.assertEqual(bool(found(self.envoy.has[LISTENER], "sourced_metadata")), expected, version)
 
-    def test_onlyRulesChange(self) -> None:
-        """A changed intention, a first permission, and their undo change no listener of a sidecar."""
+    def test_changedRules(self) -> None:
+        """A changed intention, a first permission, and their undo reach the old chain, and then replace it."""
         chain = self.configure(sidecar(allow("web")))
         for intention, expected in (
             (allow("shop"), ["shop"]),
@@ -131,12 +131,31 @@ class ChainTests(SynchronousTestCase):
             (allow("web"), ["web"]),
         ):
             self.configure(sidecar(intention))
-            self.assertEqual((self.envoy.received, self.allowed(chain)), ([FILTER], expected))
+            self.assertEqual((self.envoy.received, self.allowed(chain)), ([FILTER, LISTENER], expected))
+
+    def test_equalRules(self) -> None:
+        """An intention that leaves the rules as they are changes no listener."""
+        self.configure(sidecar(allow("web")))
+        self.configure(sidecar(allow("web", description="new"), Intention(source_name="shop", action="deny")))
+        self.assertEqual(self.envoy.received, [])
+
+    def test_manyChanges(self) -> None:
+        """The first chain still gets new rules after more changes than the limit for old chains."""
+        first = self.configure(sidecar(allow("web")))
+        for number in range(OLD_CHAINS_MAX + 1):
+            self.configure(sidecar(allow("web"), allow(f"caller-{number}")))
+        self.configure(sidecar(allow("shop")))
+        self.assertEqual((self.allowed(first), self.deltas.subscribed_rules()), (["shop"], {*first}))
 
     def test_stableNames(self) -> None:
         """The names are the same in each process. Other ones would drain all connections."""
         names = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN, peers=[PEER]))
         self.assertEqual(names[0], "intentions~~9b55bda5b4fe~6b28dd90c09b~50117ca931db")
+
+    def test_stableDigest(self) -> None:
+        """The digest of equal rules is the same in each process, so that a restart drains nothing."""
+        self.configure(sidecar(allow("shop"), Intention(source_name="web", permissions=PUBLIC_ONLY)))
+        self.assertEqual(found(self.envoy.has[LISTENER], "digest"), ["97fe713776f4"])
 
     def test_firstJWT(self) -> None:
         """A chain that cannot verify tokens keeps its callers, and gets none that would need a token."""

@@ -20,7 +20,6 @@ from txconsul.xds.resource import Resource, Resources, resource_content
 
 declare("""
 Cluster: 25 metadata Metadata
-Metadata: 1 filter_metadata map Struct
 """)
 
 #: The time that a gateway gets to hear of a failure, before the first replacement.

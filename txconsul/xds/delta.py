@@ -16,6 +16,10 @@ Listeners that apply intentions must never be out of date. Their changes, and th
 for clusters. If Envoy rejects one, it would keep the earlier version, so the listener is removed. So is one with
 an extension that can refuse traffic.
 
+The removal of a listener does not wait for clusters either. But a gateway's TCP listener is named after its service, so
+with another service it is a new listener. Envoy keeps the port open only if one response has both the removal and the
+new listener. So both wait for the clusters, until the caller ends that with L{Deltas.is_replacement_overdue}.
+
 The rules for HTTP are resources of their own (see L{txconsul.xds.builders.intention_filters}), which wait for nothing.
 Without them a filter chain denies all requests, so rejected rules are removed. No other rules are ever removed: Envoy
 unsubscribes from them when their last filter chain has drained.
@@ -58,6 +62,8 @@ _ABSENT = ""
 _UNKNOWN = "?"
 #: The wildcard for all resources of a type.
 _ALL = "*"
+#: The most parts that colons separate in an IPv6 address with a port.
+_ADDRESS_PARTS_MAX = 10
 
 _REQUEST = declare_messages(
     "envoy",
@@ -175,11 +181,15 @@ class Deltas:
 
     @ivar earlier_secrets: the names of those that it still has from an earlier stream.
     @ivar earlier_clusters: the names of those that it had when this stream began.
+    @ivar keeps_ports_open: whether a removed listener waits for a new one with its address.
+    @ivar is_replacement_overdue: whether the L{replaced_listeners} no longer wait for clusters.
     """
 
     def __init__(self) -> None:
         self.earlier_secrets: frozenset[str] = frozenset()
         self.earlier_clusters: list[str] = []
+        self.keeps_ports_open = False
+        self.is_replacement_overdue = False
         self._kinds: dict[str, _Kind] = {}
         self._there: dict[str, Mapping[str, Resource]] = {}
         self._nonce = 0
@@ -234,6 +244,19 @@ class Deltas:
         """Whether Envoy has listeners from an earlier stream, and none were sent on this one."""
         kind = self._kinds.get(LISTENER)
         return kind is not None and bool(kind.known) and not kind.is_answered
+
+    def replaced_listeners(self) -> set[str]:
+        """Return the names of the removed listeners and the new ones that have one address, and are yet to be sent."""
+        kind, listeners = self._kinds.get(LISTENER), self._there.get(LISTENER, {})
+        if not self.keeps_ports_open or kind is None or kind.is_current:
+            return set()
+        new = {one.address: name for name, one in listeners.items() if one.address and name not in kind.known}
+        replaced: set[str] = set()
+        for name in kind.known.keys() - listeners.keys():
+            parts = name.rsplit(":", _ADDRESS_PARTS_MAX)  # the name of a service may have colons too
+            for address in new.keys() & {":".join(parts[start:]) for start in range(1, len(parts))}:
+                replaced |= {name, new[address]}
+        return replaced
 
     def subscribed_rules(self) -> set[str]:
         """Return the names of the rules that Envoy's filter chains use, including the chains that it drains."""
@@ -423,7 +446,10 @@ class Deltas:
         """Of the listeners or routes that must be sent, return those that do not wait for clusters."""
         listeners, known = self._there.get(LISTENER, {}), self._kinds[url].known
         if url == LISTENER:
-            return [name for name in names if name not in listeners or (listeners[name].authorizes and name in known)]
+            urgent = {name for name in names if name not in listeners or (listeners[name].authorizes and name in known)}
+            replaced = self.replaced_listeners()
+            urgent = urgent | replaced if self.is_replacement_overdue else urgent - replaced
+            return [name for name in names if name in urgent]
         needed = {name for listener in listeners.values() if listener.authorizes for name in listener.needs}
         return [name for name in names if name in needed and name not in known]
 

@@ -80,8 +80,9 @@ Listener = envoy.config.listener.v3.Listener: 1 name, 2 address Address, 3 filte
     33 additional_addresses AdditionalAddress*
 ConnectionBalanceConfig: 1 exact_balance ExactBalance
 ExactBalance
-FilterChain: 1 filter_chain_match FilterChainMatch, 3 filters Filter*, 6 transport_socket TransportSocket,
-    9 transport_socket_connect_timeout Duration
+FilterChain: 1 filter_chain_match FilterChainMatch, 3 filters Filter*, 5 metadata Metadata,
+    6 transport_socket TransportSocket, 9 transport_socket_connect_timeout Duration
+Metadata: 1 filter_metadata map Struct
 FilterChainMatch: 11 server_names *
 Filter: 1 name, 4 typed_config Any
 ListenerFilter: 1 name, 3 typed_config Any

@@ -34,6 +34,7 @@ class Resource(NamedTuple):
     @ivar members: the clusters of an aggregate cluster.
     @ivar is_restricted: whether it is a listener whose traffic an extension can refuse.
     @ivar healthy_behind: the healthy instances behind a cluster's gateways; see L{txconsul.xds.connection_renewal}.
+    @ivar address: a listener's host and port, with which its generated name ends.
     """
 
     type_url: str
@@ -45,6 +46,7 @@ class Resource(NamedTuple):
     members: tuple[str, ...] = ()
     is_restricted: bool = False
     healthy_behind: frozenset[str] | None = None
+    address: str = ""
 
     def with_content(self, content: bytes) -> Resource:
         """Return the same resource with another encoded message."""
@@ -73,6 +75,8 @@ def encode_resource(type_url: str, message: Message, *, authorizes: bool = False
     require_resource_name(name)
     content = encode(NAMES[type_url], message)
     resource = _wrap(type_url, name, content, (*_needs(type_url, message),), authorizes=authorizes)
+    if type_url == LISTENER and (socket := (message.get("address") or {}).get("socket_address")):
+        return resource._replace(address=f"{socket.get('address')}:{socket.get('port_value')}")
     members = ((message.get("cluster_type") or {}).get("typed_config") or {}).get("clusters")
     return resource._replace(members=(*members,)) if members else resource
 

@@ -11,8 +11,9 @@ from tests import slow
 from tests.agent.cluster.memory_mesh import ACL, SECRET, MeshTestCase
 from tests.xds.envoy import Envoy
 from tests.xds.snapshots import found
+from txconsul.agent.mesh.xds_server import REPLACEMENT_SECONDS
 from txconsul.xds.called_clusters import KEEP_SECONDS, KEPT_MAX, CalledClusters
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, URLS
+from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, URLS
 from txconsul.xds.resource import encode_resource
 
 AUTH = "auth.default.dc1.internal"
@@ -99,6 +100,99 @@ class CalledClusterTests(MeshTestCase):
         self.envoy.say(FILTER, resource_names_subscribe=["intentions~~~old~"])
         self.cluster.advance(1)
         self.assertIn("intentions~~~old~", self.envoy.has[FILTER])
+
+
+@slow
+class EqualRulesTests(MeshTestCase):
+    """The sidecar of an HTTP service gets no new listener, which would drain its connections."""
+
+    def setUp(self) -> None:
+        self.start()
+        self.sidecar(protocol="http")
+        self.intend("a", "b")
+        self.envoy = self.connect()[0]
+        self.envoy.received.clear()
+
+    def intend(self, *sources: str) -> None:
+        self.write("service-intentions", "web", Sources=[{"Name": name, "Action": "deny"} for name in sources])
+        self.cluster.advance(1)
+
+    def test_otherOrder(self) -> None:
+        """The order of the sources in the entry changes no listener."""
+        self.intend("b", "a")
+        self.assertEqual(self.envoy.received, [])
+
+    def test_otherService(self) -> None:
+        """The intentions of another service change no listener."""
+        self.deny("a", "db")
+        self.assertEqual(self.envoy.received, [])
+
+
+@slow
+class ReplacedListenerTests(MeshTestCase):
+    """An ingress gateway has a TCP listener for C{blue}. Its Envoy accepts no further cluster until it is told to."""
+
+    def setUp(self) -> None:
+        self.start()
+        self.gateway("ingress-gateway")
+        self.listen("blue")
+        self.envoy = self.connect("ingress-gateway")[0]
+        self.acknowledgements: list[dict[str, Any]] = []
+        self.say = self.envoy.say
+
+        def say(url: str, **fields: Any) -> None:
+            if url == CLUSTER:
+                self.acknowledgements.append(fields)
+            else:
+                self.say(url, **fields)
+
+        self.patch(self.envoy, "say", say)
+        self.envoy.received.clear()
+
+    def listen(self, service: str, port: int = 9000) -> None:
+        listener = {"Port": port, "Protocol": "tcp", "Services": [{"Name": service}]}
+        self.write("ingress-gateway", "ingress-gateway", Listeners=[listener])
+        self.cluster.advance(1)
+
+    def listeners(self) -> tuple[list[str], int]:
+        """Return the services of Envoy's listeners, and the number of responses that have changed them."""
+        return [name.partition(":")[0] for name in self.envoy.has[LISTENER]], self.envoy.received.count(LISTENER)
+
+    def accept_clusters(self) -> None:
+        while self.acknowledgements:
+            self.say(CLUSTER, **self.acknowledgements.pop())
+            self.cluster.advance(0.1)
+
+    def test_ready(self) -> None:
+        """One response replaces the listener, as soon as the new cluster is ready."""
+        self.listen("green")
+        before = self.listeners()
+        self.accept_clusters()
+        self.assertEqual((before, self.listeners()), ((["blue"], 0), (["green"], 1)))
+
+    def test_neverReady(self) -> None:
+        """One response replaces the listener after a limited time, if the new cluster does not become ready."""
+        self.listen("green")
+        self.cluster.advance(REPLACEMENT_SECONDS)
+        self.assertEqual(self.listeners(), (["green"], 1))
+
+    def test_furtherChanges(self) -> None:
+        """Further changes do not prolong the wait."""
+        for name in ("green", "red", "pink"):
+            self.listen(name)
+        self.assertIn(self.listeners()[0], (["red"], ["pink"]))
+
+    def test_laterChange(self) -> None:
+        """A change after an overdue one waits for its cluster again."""
+        self.listen("green")
+        self.cluster.advance(REPLACEMENT_SECONDS)
+        self.listen("red")
+        self.assertEqual(self.listeners()[0], ["green"])
+
+    def test_removed(self) -> None:
+        """A removed listener does not wait for a new one at another port."""
+        self.listen("green", 19000)
+        self.assertEqual(self.listeners(), ([], 1))
 
 
 class KeptClusterTests(SynchronousTestCase):

@@ -92,8 +92,12 @@ class LongRequest:
 
     def finish(self) -> int:
         """End the body, and return the status of the response."""
+        self._connection.sendall(b"0\r\n\r\n")
+        return self.wait()
+
+    def wait(self) -> int:
+        """Return the status of the response. Before the end of the body, only a proxy that gives up sends one."""
         with self._connection, http.client.HTTPResponse(self._connection) as response:
-            self._connection.sendall(b"0\r\n\r\n")
             response.begin()
             return response.status
 

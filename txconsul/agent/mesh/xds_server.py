@@ -14,7 +14,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IAddress, IReactorTime
+from twisted.internet.interfaces import IAddress, IDelayedCall, IReactorTime
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import LogLevel
 
@@ -22,6 +22,7 @@ from txconsul.agent.mesh.proxy_registration import LocalRegistration, Registrati
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.update_rate import FIRST_GATHER_SECONDS, UpdateRate
 from txconsul.agent.mesh.xds_stream import StreamContext, XDSStream
+from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import BadRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.grpc.metrics import GRPCMetrics
@@ -32,6 +33,9 @@ from txconsul.records.operator.entrances import PROXIES
 from txconsul.xds.delta import Deltas, read_request
 from txconsul.xds.output import ProxyResources
 
+#: The longest time in seconds that a gateway's replaced listener waits for the clusters of the new one. With the
+#: stream's wait for new queries, its service stays reachable for less than five seconds.
+REPLACEMENT_SECONDS = 2.0
 #: The method by which Envoy subscribes to all types of resources.
 _STREAM = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
 #: Maximum size of a request. It lists the resources that Envoy already has.
@@ -152,6 +156,7 @@ class _Envoy:
         self._allowance: float = _UNAUTHORIZED_BYTES_MAX
         self._is_stopped = False
         self._rejections: deque[str] = deque(maxlen=_REJECTIONS_MAX)
+        self._replacing: IDelayedCall | None = None
 
     def received(self, message: bytes) -> Deferred[None] | None:
         """Handle the next message."""
@@ -210,12 +215,27 @@ class _Envoy:
             self._metrics.started.add((self._metrics.seconds() - self._started_at) * 1000)
             self._started_at = None
         is_changed = self._deltas.change(config.resources)
+        self._time_replacement()
         self._stream.wake()
         return is_changed
 
     def next(self) -> bytes | None:
         """Return the next message to send."""
-        return self._deltas.next()
+        message = self._deltas.next()
+        self._time_replacement()
+        return message
+
+    def _time_replacement(self) -> None:
+        """Run a timer for as long as a listener waits to be replaced."""
+        if not self._deltas.replaced_listeners():
+            cancel(self._replacing)
+            self._replacing, self._deltas.is_replacement_overdue = None, False
+        elif self._replacing is None and not self._is_stopped:
+            self._replacing = self._context.sources.clock.callLater(REPLACEMENT_SECONDS, self._replace_now)
+
+    def _replace_now(self) -> None:
+        self._deltas.is_replacement_overdue = True
+        self._stream.wake()
 
     def finished(self) -> None:
         """Envoy has ended its stream."""
@@ -224,6 +244,8 @@ class _Envoy:
     def stop(self) -> None:
         """The connection was lost."""
         self._is_stopped = True
+        cancel(self._replacing)
+        self._replacing = None  # one that has fired still refers to this object
         self._metrics.streams.value -= 1
         self._metrics.without_token.value -= not self._has_token
         if self._updates is not None:

@@ -281,6 +281,7 @@ class XDSStream:
             self._has_taken_over = self._registered.connected(self._id, self._queries)
         if snapshot is None:
             return None
+        self._envoy.keeps_ports_open = snapshot.proxy.service.kind in ("api-gateway", "ingress-gateway")
         output = Output(snapshot.proxy.options, self._parts, self._output)
         yield from snapshot.configure(output)
         config = output.finish()

@@ -100,6 +100,9 @@ def _protected(out: Output, inbound: Inbound, chain: Message) -> Message:
             if mode in _REMOVES_HEADER and REMOVE_HEADER not in first:
                 first.append(REMOVE_HEADER)
         chain = with_config(chain, with_http_filters(manager, lambda filters: [*first, *filters]))
+        metadata = chain.get("metadata", {})
+        namespaces = {**metadata.get("filter_metadata", {}), **generated["metadata"]["filter_metadata"]}
+        chain["metadata"] = {**metadata, "filter_metadata": namespaces}
     return {**chain, "transport_socket": generated["transport_socket"]}
 
 

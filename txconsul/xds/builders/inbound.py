@@ -26,6 +26,7 @@ from txconsul.xds.builders.intention_filters import (
     ChainFeatures,
     add_later_denies,
     add_rules,
+    chain_metadata,
     digest,
     intention_filters,
     permissions_guard,
@@ -34,7 +35,7 @@ from txconsul.xds.builders.jwt_providers import JWTProviders, add_jwt_providers,
 from txconsul.xds.builders.path_normalization import mesh_normalization, normalizes_paths
 from txconsul.xds.builders.rbac import denial_reason, denying_other_domains, rbac_rules, without_requirements
 from txconsul.xds.builders.secrets import add_roots, downstream_tls
-from txconsul.xds.envoy_protobuf import Message, encode
+from txconsul.xds.envoy_protobuf import Message, encode, prebuilt
 from txconsul.xds.output import Output
 
 #: A service's SPIFFE ID in the header with the client's certificate, and the names of its groups.
@@ -123,7 +124,7 @@ def inbound_filter_chain(
     unusable = {name: entry for name, entry in inbound.jwt_providers.items() if is_http and name not in providers}
     for name in sorted(unusable):
         out.denied(f"the jwt-provider {name} cannot be used, so no token of it is accepted for {inbound.service}")
-    rules = _rules(out, inbound, providers, is_http=is_http)
+    rules = prebuilt("Rules", _rules(out, inbound, providers, is_http=is_http))
     if is_http:
         features = _features(out, inbound, providers)
         add_rules(out, features, rules, has_permissions=inbound.has_permissions)
@@ -135,7 +136,8 @@ def inbound_filter_chain(
     ids = None if is_http else _allowed_ids(out, inbound)
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
     guard = ambiguity_filters(options.trust_domain, inbound.peers.values())
-    return {"filters": [*first, *guard, *filters], "transport_socket": tls}
+    chain = {"filters": [*first, *guard, *filters], "transport_socket": tls}
+    return {**chain, "metadata": chain_metadata(rules)} if is_http else chain
 
 
 def add_rules_of_old_chain(out: Output, chain: ChainFeatures, inbound: Inbound) -> bool:

@@ -4,6 +4,10 @@ The HTTP filters that apply intentions, also to connections that were opened bef
 Envoy drains the connections of a filter chain that changes, and until they end they keep its old filters. So the rules
 are not in the chain. They are resources of their own (ECDS), which Envoy replaces in all chains that name them.
 
+Rules apply at the start of a request, so only a drain ends the WebSocket or gRPC stream of a denied caller. To cause
+that drain, the chain's metadata has a digest of the rules. The digest is not in the names of the resources, so all
+chains that differ only in it share their resources, however often the rules change.
+
 Such a filter has the name of its resource, and in Envoy 1.36 so have its statistics. But users' routes, extensions and
 dashboards rely on the name C{envoy.filters.http.rbac}. So a chain's two resources have only I{shadow rules}, which
 refuse nothing and write their result to the request's metadata. A constant filter with the usual name follows them. It
@@ -27,7 +31,7 @@ from typing import NamedTuple
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.builders.jwt_requirements import metadata_condition
 from txconsul.xds.builders.path_normalization import dot_segment_filter
-from txconsul.xds.envoy_protobuf import FILTER, URLS, Message, declare, prebuilt, typed
+from txconsul.xds.envoy_protobuf import FILTER, URLS, Message, declare, encode, prebuilt, typed
 from txconsul.xds.output import Output
 
 declare("""
@@ -40,6 +44,8 @@ SourcedMetadata: 1 metadata_matcher MetadataMatcher
 
 #: The name of the filter that refuses requests. It is also the namespace of the metadata.
 RBAC = "envoy.filters.http.rbac"
+#: The namespace of a filter chain's metadata with the digest of its rules.
+_CHAIN_NAMESPACE = "txconsul.intentions"
 #: The first words of the names of a chain's two resources.
 _INTENTIONS, _LATER_DENIES = "intentions", "later_denies"
 #: Rules write their result under that word, but those with permissions under another. That turns on the filter for dot
@@ -86,6 +92,11 @@ def digest(*parts: bytes) -> str:
     """Return a short text that is the same in every process for the same parts; empty for no parts."""
     hashed = b"".join([len(part).to_bytes(4) + part for part in parts])
     return hashlib.blake2b(hashed, digest_size=6).hexdigest() if parts else ""
+
+
+def chain_metadata(rules: Message) -> Message:
+    """Return the metadata of a filter chain. It changes with the rules, so that Envoy then drains the chain."""
+    return {"filter_metadata": {_CHAIN_NAMESPACE: {"digest": digest(encode("Rules", rules))}}}
 
 
 def chains_by_service(names: Iterable[str]) -> dict[str, list[ChainFeatures]]:
