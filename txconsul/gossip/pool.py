@@ -40,6 +40,7 @@ from txconsul.serf.node import SerfNode
 from txconsul.serf.rejoining import RejoinRule
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import Inline, Worker
+from txconsul.storage.file_system import Files
 from txconsul.swim import outputs as swim
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.members import Address
@@ -96,6 +97,7 @@ class GossipPool(Service):
         snapshot: str | None = None,
         rejoin_after_leave: bool = False,
         worker: Worker | None = None,
+        files: Files | None = None,
         label: bytes = b"",
         verify_incoming: bool = True,
         verify_outgoing: bool = True,
@@ -116,6 +118,7 @@ class GossipPool(Service):
             created from C{keyring}.
         @param snapshot: Serf's snapshot file, from which a restarted node rejoins its pool.
         @param rejoin_after_leave: rejoin even if the node had left.
+        @param files: reads and writes the snapshot and the keyring file.
         @param worker: runs file operations, a L{DiskThread<txconsul.storage.disk_thread.DiskThread>}; without it they
             block the reactor. It is not closed.
         @param compress: compress packets, for a slow network; this costs most of a node's CPU time.
@@ -164,10 +167,15 @@ class GossipPool(Service):
             None
             if snapshot is None
             else SnapshotFile(
-                snapshot, clock, worker, rejoin_after_leave=rejoin_after_leave, measured=self._on_snapshot_written
+                snapshot,
+                clock,
+                worker,
+                rejoin_after_leave=rejoin_after_leave,
+                files=files,
+                measured=self._on_snapshot_written,
             )
         )
-        self._keyring_file = None if keyring_file is None else KeyringFile(keyring_file, clock, worker)
+        self._keyring_file = None if keyring_file is None else KeyringFile(keyring_file, clock, worker, files=files)
         self._coalescers = _coalescers(settings, clock, partial(self._carry_out, self._deliver))
         self._driver: Driver | None = None
         self._joins: dict[int, Deferred[None]] = {}

@@ -23,7 +23,7 @@ from txconsul.interfaces import ILogStore, IReservingLogStore, ISnapshotStore, I
 from txconsul.records.raft.log import Entry
 from txconsul.storage.directory import PLUGIN_FORMAT, DataDirectory, DirectoryRefused, replace_text
 from txconsul.storage.disk_thread import Worker
-from txconsul.storage.file_system import DiskErrors
+from txconsul.storage.file_system import DiskErrors, Files
 from txconsul.storage.repairs import Repair
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, has_built_in_files
 
@@ -100,7 +100,7 @@ def _read_marker(directory: DataDirectory) -> Marker | None:
 class MarkerFile:
     """The file C{raft/backend} of a directory that belongs to a plugin."""
 
-    def __init__(self, directory: DataDirectory, name: str, repair: Repair) -> None:
+    def __init__(self, directory: DataDirectory, name: str, repair: Repair, files: Files) -> None:
         """
         Prepare an open directory for a plugin, after L{refuse_other_backend}: the marker, then the format, then the
         plugin's directory. So no program takes the directory for its own once the plugin can have written anything.
@@ -110,6 +110,7 @@ class MarkerFile:
         """
         self._directory = directory
         self._repair = repair
+        self._files = files
         self._lock = Lock()  # the log and the votes have different threads
         with DiskErrors(str(directory.backend_marker)):
             stored = _read_marker(directory)
@@ -155,7 +156,7 @@ class MarkerFile:
                 self._is_stored = False
                 path = self._directory.backend_marker
                 with DiskErrors(str(path)):
-                    replace_text(path, f"{msgspec.json.encode(marker).decode()}\n")
+                    replace_text(path, f"{msgspec.json.encode(marker).decode()}\n", self._files)
                 self._marker, self._is_stored = marker, True
 
 

@@ -13,6 +13,7 @@ An agent keeps working when the directory is deleted, moved or unmounted, so tha
 deleted directory is made again when a new file needs it, but only on the file system where it was. C{raft/vote} is
 never made again. So every release refuses to start with the part of the log that such a directory has. If a copy
 takes the place of C{raft/}, the next write renames the copy's C{vote}, so that a start refuses the copy too.
+A directory that is proved to be no copy, such as a disk that was mounted late, is never changed.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ import fcntl
 import os
 import re
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from threading import Lock
@@ -243,9 +245,14 @@ class OpenDirectory(OwnDirectory):
     stays complete. Paths must be absolute. Several threads may use it.
     """
 
-    def __init__(self, path: str) -> None:
-        """Open an existing directory. This may raise L{OSError}."""
+    def __init__(self, path: str, is_foreign: Callable[[], object] = bool) -> None:
+        """
+        Open an existing directory. This may raise L{OSError}.
+
+        @param is_foreign: returns whether the path leads to other data than a copy, which must not be changed.
+        """
         super().__init__(path)
+        self._is_foreign = is_foreign
         self._descriptor = super().open(path, _DIRECTORY)
         self._kept: dict[str, int] = {}
         self._lock = Lock()
@@ -271,6 +278,8 @@ class OpenDirectory(OwnDirectory):
             return ""
         if self._is_in_place():
             return ""
+        if self._is_foreign():
+            return os.path.relpath(path, self._path)
         with suppress(FileNotFoundError):
             if self._list_moved(os.curdir):  # a deleted directory is empty
                 return os.path.relpath(path, self._path)
@@ -300,7 +309,7 @@ class OpenDirectory(OwnDirectory):
             return
         vote = os.path.join(self._path, "vote")
         with self._marking_copy:
-            if not self._is_copy(vote):
+            if not self._is_copy(vote) or self._is_foreign():
                 return
             stale = f"{vote}.stale"
             while os.path.lexists(stale):
@@ -393,15 +402,16 @@ def _try_lock(descriptor: int, operation: int) -> bool:
     return True
 
 
-def load_node_id(path: Path) -> str | None:
+def load_node_id(path: Path, *, is_quiet: bool = False) -> str | None:
     """
     The node's UUID in lower case; None if none is stored.
 
+    @param is_quiet: an empty file is not logged.
     @raise Corrupt: the file has other content.
     @raise DiskFailed: the file cannot be read.
     """
     with DiskErrors(str(path), is_lost=True):
-        text = _read(path)
+        text = _read(path, is_quiet=is_quiet)
     if text is None:
         return None
     node_id = text.strip().lower()
@@ -424,7 +434,7 @@ def store_node_id(path: Path, node_id: str) -> None:
         replace_text(path, node_id)
 
 
-def _read(path: Path) -> str | None:
+def _read(path: Path, *, is_quiet: bool = False) -> str | None:
     """The text of a small file; None if it is missing, or has lost its content, as after a power failure."""
     try:
         with path.open("rb") as file:
@@ -432,14 +442,15 @@ def _read(path: Path) -> str | None:
     except FileNotFoundError:
         return None
     if not text.strip("\0 \r\n"):
-        _log.warn("{path} is empty, and is treated as missing", path=str(path))
+        if not is_quiet:
+            _log.warn("{path} is empty, and is treated as missing", path=str(path))
         return None
     return text
 
 
-def replace_text(path: Path, text: str) -> None:
+def replace_text(path: Path, text: str, files: Files | None = None) -> None:
     """Write a small file so that a crash leaves either the old one or the new one. May raise L{OSError}."""
-    replace_file(Files(), str(path), text.encode())
+    replace_file(files or Files(), str(path), text.encode())
 
 
 def sync_directory(path: Path) -> None:

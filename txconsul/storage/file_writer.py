@@ -68,6 +68,7 @@ class FileWriter:
     """
     Writes for all parts of an agent. Failures are logged.
 
+    @ivar files: makes all changes.
     @ivar failed: the changes that failed, until a later change of the same file is made.
     @ivar failure_listeners: are called when C{failed} may have changed.
     @ivar redo_log: covers the files that change together. Their contents must be synced.
@@ -82,6 +83,7 @@ class FileWriter:
         #: The Deferreds of the queued changes, with the paths that each one waits for.
         self._waiting: dict[Deferred[None], tuple[FileName, ...]] = {}
         self._busy = False
+        self.files = files or Files()
         self._batches = _BatchWriter(files)
         self._to_retry: set[FileName] = set()
         #: The covered files of each call whose changes are queued or have failed. If one of them fails, all do.
@@ -139,7 +141,7 @@ class FileWriter:
             path: None if data is None else Content(data, sync=True)
             for path, data in self.redo_log.begun_changes().items()
         }
-        if _BatchWriter().repeat(changes, self.redo_log):
+        if _BatchWriter(self.files).repeat(changes, self.redo_log):
             self.write_unobserved(changes)
             return changes
         self.redo_log.clear()
@@ -209,11 +211,11 @@ class RedoLog:
     @param owners: the name of a folder whose files must not exist without their files in the folder C{parts}.
     """
 
-    def __init__(self, path: str, owners: str, parts: str) -> None:
+    def __init__(self, path: str, owners: str, parts: str, files: Files | None = None) -> None:
         self.path = path
         self._root = os.path.dirname(path)
         self._owners, self._parts = f"{self._root}/{owners}", f"{self._root}/{parts}"
-        self._files = Files()
+        self._files = files or Files()
         self._has_synced_name = False
         #: Whether a start may find entries. Those that were cleared without a sync may return after a power cut.
         self._may_have_entries = True
@@ -441,7 +443,7 @@ class _BatchWriter:
         """Return whether no new file is needed: the content is durable already, or was written in place."""
         if not content.sync:
             self._synced.discard(path)
-            return content.in_place and _overwrite(str(path), content.data)
+            return content.in_place and _overwrite(self._files, str(path), content.data)
         if path in self._synced:
             with suppress(OSError), open_descriptor(self._files, str(path), os.O_RDONLY) as descriptor:
                 return self._files.read(descriptor, len(content.data) + 1, 0) == content.data
@@ -462,8 +464,11 @@ class _BatchWriter:
         self._synced.discard(path)
         if content is None:
             with suppress(FileNotFoundError, NotADirectoryError):
-                os.lstat(path)  # a read-only disk refuses to delete even a file that does not exist
-                self._files.unlink(str(path))
+                try:
+                    self._files.unlink(str(path))
+                except OSError:
+                    os.lstat(path)  # a read-only disk refuses to delete even a file that does not exist
+                    raise
                 self._unsynced.add(path)
         else:
             self._files.rename(f"{path}{TEMPORARY}", str(path))
@@ -500,11 +505,10 @@ def run_together(tasks: list[Callable[[], None]]) -> None:
             raise error
 
 
-def _overwrite(path: str, data: bytes) -> bool:
+def _overwrite(files: Files, path: str, data: bytes) -> bool:
     """Overwrite a short file of the same length. @return: whether that was possible."""
     if len(data) > SECTOR_BYTES:
         return False
-    files = Files()
     with suppress(OSError), open_descriptor(files, path, os.O_WRONLY | os.O_NOFOLLOW) as descriptor:
         return files.size(descriptor) == len(data) and files.write(descriptor, data, 0) == len(data)
     return False

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from zlib import crc32
 
+from txconsul.storage.file_system import Files
+
 GROUP_ID_NAME = "group-id"
 
 
@@ -19,9 +21,10 @@ def decode_group_id(data: bytes | None) -> str:
     return id if data == encode_group_id(id) else ""
 
 
-def read_group_id(folder: Path) -> str:
+def read_group_id(folder: Path, files: Files | None = None) -> str:
     """Return the ID in the file of a folder; empty if it is missing, damaged or unreadable. This blocks."""
     try:
-        return decode_group_id((folder / GROUP_ID_NAME).read_bytes())
+        with (files or Files()).reader(str(folder / GROUP_ID_NAME)) as file:
+            return decode_group_id(file.read())
     except OSError:
         return ""

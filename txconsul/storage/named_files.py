@@ -7,7 +7,7 @@ import typing
 from collections.abc import MutableMapping
 from pathlib import Path
 
-from txconsul.storage.file_system import DiskErrors, Files, replace_file
+from txconsul.storage.file_system import DiskErrors, Files, open_descriptor, replace_file
 
 
 class NamedFiles(typing.Protocol):
@@ -31,20 +31,25 @@ class FilesInDirectory:
         path = Path(self._directory, name)
         with DiskErrors(str(path)):
             try:
-                return path.read_bytes()
+                with self._files.reader(str(path)) as file:
+                    return file.read()
             except FileNotFoundError:
                 return None
 
     def write(self, name: str, data: bytes, *, is_public: bool = False) -> None:
         path, files = Path(self._directory, name), self._files
         with DiskErrors(str(path)):
-            if not path.parent.exists():
-                files.check_file_system(str(path.parent))
-                path.parent.mkdir(mode=0o755)
+            if not files.is_directory(str(path.parent)):
+                files.make_directory(str(path.parent))
+                self._set_mode(path.parent, 0o755)
                 files.sync_directory(self._directory)
             replace_file(files, str(path), data)
             if is_public:
-                os.chmod(path, 0o644)
+                self._set_mode(path, 0o644)
+
+    def _set_mode(self, path: Path, mode: int) -> None:
+        with open_descriptor(self._files, str(path), os.O_RDONLY) as descriptor:
+            os.fchmod(descriptor, mode)
 
 
 class FilesInMemory:

@@ -123,7 +123,8 @@ class DefinitionFiles:
         self._root = None if directory is None else Path(directory)
         self._writer = writer or FileWriter()
         if self._root is not None:
-            self._writer.redo_log = RedoLog(f"{self._root}/registrations.redo", owners="services", parts="checks")
+            path = f"{self._root}/registrations.redo"
+            self._writer.redo_log = RedoLog(path, owners="services", parts="checks", files=self._writer.files)
         #: The changes from before a crash that the disk has refused at the start; None before the first read.
         self._unrecovered: Changes | None = None if recovers else {}
         self._changes: dict[FileName, Content | None] = {}

@@ -57,6 +57,7 @@ from txconsul.serf.rejoining import OwnCluster, OwnFederation, RejoinRule
 from txconsul.serf.server_members import GROUP_MARK, server_of
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import Inline, Worker
+from txconsul.storage.file_system import Files
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.timing import LAN, WAN, GossipTiming
 
@@ -119,6 +120,7 @@ class Pools(ReportingMultiService):
         entropy: Callable[[int], bytes] = os.urandom,
         directory: str = "",
         worker: Worker | None = None,
+        files: Files | None = None,
         nameserver: Callable[[], Nameserver | None] = lambda: None,
         joined: Callable[[], object] = lambda: None,
         is_new_replica: bool = False,
@@ -134,6 +136,7 @@ class Pools(ReportingMultiService):
         @param entropy: returns random bytes, for nonces.
         @param directory: for snapshots and keys; empty for none.
         @param worker: runs blocking work. It is not closed here.
+        @param files: reads and writes in C{directory}.
         @param nameserver: for queries over TCP; see L{join_all}.
         @param joined: called after each join to agents of the datacenter.
         @param is_new_replica: the other agents take this server for a client agent until L{announce_server}.
@@ -147,7 +150,7 @@ class Pools(ReportingMultiService):
         self._random = random
         self._entropy = entropy
         self._directory = directory
-        self._worker = worker
+        self._worker, self._files = worker, files
         self._nameserver = nameserver
         self._joined = joined
         self._listeners: list[Callable[[GossipPool, Event], object]] = []
@@ -163,7 +166,7 @@ class Pools(ReportingMultiService):
         self._unused_keyrings: UnusedKeyrings | None = None
         if directory and keys is None:
             own_names = (configuration.node_name, wan_name_of(configuration.node_name, configuration.datacenter))
-            self._unused_keyrings = UnusedKeyrings(directory, own_names, worker or Inline())
+            self._unused_keyrings = UnusedKeyrings(directory, own_names, worker or Inline(), files)
             self.listen(self._unused_keyrings.on_event)
         self.wan_rules = WANRules(configuration.datacenter)
         lan_tags = waiting_replica_tags if is_new_replica else server_tags if configuration.server else client_tags
@@ -248,6 +251,7 @@ class Pools(ReportingMultiService):
             snapshot=os.path.join(self._directory, f"{file}.snapshot") if self._writes_snapshots else None,
             rejoin_after_leave=configuration.rejoin_after_leave,
             worker=self._worker,
+            files=self._files,
             verify_incoming=configuration.encrypt_verify_incoming,
             verify_outgoing=configuration.encrypt_verify_outgoing,
             random=Random(self._random.getrandbits(64)),

@@ -8,12 +8,13 @@ Source: Consul's documentation of resetting the ACL system.
 from __future__ import annotations
 
 import re
-from functools import partial
+from contextlib import suppress
 from pathlib import Path
 
 from twisted.logger import Logger
 
 from txconsul.storage.disk_thread import Worker
+from txconsul.storage.file_system import Files
 from txconsul.storage.limited_worker import LimitedWorker
 
 _FILE = "acl-bootstrap-reset"
@@ -29,7 +30,8 @@ class BootstrapReset:
 
     _log = Logger("txconsul.server")
 
-    def __init__(self, directory: str, worker: Worker) -> None:
+    def __init__(self, directory: str, worker: Worker, files: Files | None = None) -> None:
+        self._files = files or Files()
         self._path = Path(directory) / _FILE if directory else None
         self._worker = LimitedWorker(worker)
 
@@ -38,7 +40,7 @@ class BootstrapReset:
         if self._path is None:
             return 0
         try:
-            match = _NUMBER.match(await self._worker.run(self._path.read_text, "utf-8", "replace"))
+            match = _NUMBER.match(await self._worker.run(self._read))
         except FileNotFoundError:
             return 0
         except OSError as error:
@@ -49,7 +51,12 @@ class BootstrapReset:
             return 0
         return int(match[1])
 
+    def _read(self) -> str:
+        with self._files.reader(str(self._path)) as file:
+            return file.read().decode("utf-8", "replace")
+
     async def forget(self) -> None:
         """Delete the file."""
         if self._path is not None:
-            await self._worker.run(partial(self._path.unlink, missing_ok=True))
+            with suppress(FileNotFoundError):
+                await self._worker.run(self._files.unlink, str(self._path))

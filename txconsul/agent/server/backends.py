@@ -123,10 +123,12 @@ class OpenBackend:
         backend: Backend,
         reactor: IReactorTime,
         new_worker: Callable[[str], Worker],
+        is_foreign: Callable[[], object] = bool,
     ) -> None:
         """
         @param directory: it is open.
         @param new_worker: see L{StoreContext}.
+        @param is_foreign: see L{OpenDirectory}.
         @raise DirectoryRefused: the directory has data of another backend, or the backend has lost its data.
         @raise Corrupt: a file is damaged; the text names it.
         @raise PluginError: the plugin failed.
@@ -138,21 +140,23 @@ class OpenBackend:
         self._last_entry: Callable[[str], str] = lambda id: ""
         refuse_other_backend(directory, BUILT_IN if backend.is_built_in else backend.provider.name)
         provider, caller = backend.provider, backend.caller()
-        marker = None if backend.is_built_in else MarkerFile(directory, provider.name, self._repairs.add)
         context = StoreContext(
-            directory=directory.raft if marker is None else directory.backends / provider.name,
+            directory=directory.raft if backend.is_built_in else directory.backends / provider.name,
             reactor=reactor,
             new_worker=self._new_worker,
             cache_bytes=backend.cache_bytes,
             repair=lambda repair: self._repairs.add(partial(caller.call, SimpleNamespace(repair=repair), "repair")),
         )
         with DiskErrors(str(directory.raft)):
-            self._files = OpenDirectory(str(directory.raft))
+            self.files = OpenDirectory(str(directory.raft), is_foreign)
         if backend.is_built_in:
-            provider = SegmentBackend(provider.name, self._files)
+            provider = SegmentBackend(provider.name, self.files)
         self._provider, self._caller = provider, caller
         self._stores: RaftStores | None = None
         try:
+            marker = (
+                None if backend.is_built_in else MarkerFile(directory, provider.name, self._repairs.add, self.files)
+            )
             stores = caller.call(provider, "open", dict(backend.options), context)
             self._stores = stores = stores if backend.is_built_in else _with_proxies(stores, caller, reactor)
             self.log, self.stable = stores.log, stores.stable
@@ -213,7 +217,7 @@ class OpenBackend:
                 _log.error("Cannot close the Raft backend {name}: {error}", name=self._provider.name, error=error)
         for worker in self._workers:
             await worker.close()
-        self._files.release()
+        self.files.release()
 
     def _new_worker(self, name: str) -> Worker:
         self._workers.append(self._create_worker(name))
@@ -224,9 +228,9 @@ class OpenBackend:
             snapshots = SnapshotStore(
                 str(directory.snapshots),
                 self._new_worker("snapshots"),
-                files=self._files,
+                files=self.files,
                 entry_checksum=partial(entry_checksum, stores.log),
-                own_group_id=partial(read_group_id, directory.raft),
+                own_group_id=partial(read_group_id, directory.raft, self.files),
                 repair=self._repairs.add,
             )
             snapshots.set_aside_damaged(stores.log)

@@ -357,7 +357,7 @@ def _acl_context(
     replication: Callable[[], ACLReplicationStatus],
     auth_methods: Callable[[], Iterable[ACLAuthMethod]],
 ) -> ACLContext:
-    reset = BootstrapReset(configuration.data_dir, stores.files)
+    reset = BootstrapReset(configuration.data_dir, stores.files, stores.own_directory)
     return ACLContext(
         configuration.acl.default_policy if configuration.acl.enabled else "allow",
         configuration.acl.down_policy,

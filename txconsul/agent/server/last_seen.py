@@ -24,7 +24,7 @@ from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job
 from txconsul.storage.directory import replace_text
 from txconsul.storage.disk_thread import Worker
-from txconsul.storage.file_system import disk_failure
+from txconsul.storage.file_system import Files, disk_failure
 from txconsul.system.owners import explain_denial
 
 #: Seconds between two writes.
@@ -97,17 +97,20 @@ def _read_last_seen(path: Path) -> float:
 class LastSeen(PeriodicService):
     """Writes the time to the file, at the start and then periodically."""
 
-    def __init__(self, path: Path, now_utc: Callable[[], float], clock: IReactorTime, worker: Worker) -> None:
+    def __init__(
+        self, path: Path, now_utc: Callable[[], float], clock: IReactorTime, worker: Worker, files: Files | None = None
+    ) -> None:
         """@param worker: runs what blocks. It is not closed."""
         super().__init__(clock, WRITE_SECONDS, "Updating server_metadata.json has stopped")
         self._path = path
         self._now_utc = now_utc
         self._worker = worker
+        self._files = files
         self._job = Job("server_metadata", clock.seconds)
         self.jobs = [self._job]
 
     def _act(self) -> Deferred[None]:
         content = msgspec.json.encode(_Metadata(int(self._now_utc()))).decode()
-        return self._job.track(self._worker.run(replace_text, self._path, content)).addErrback(
+        return self._job.track(self._worker.run(replace_text, self._path, content, self._files)).addErrback(
             lambda reason: self._log.error("Cannot update server_metadata.json: {error}", error=error_text(reason))
         )

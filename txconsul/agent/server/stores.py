@@ -19,6 +19,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.destination_worker import NewWorker
 from txconsul.agent.server.peers_file import find_peers_file
+from txconsul.agent.server.raft_data.foreign_directory import AgentDirectory, ForeignDirectory, RaftFiles
 from txconsul.agent.snapshots.archive_verification import TrialRestores, Verify, verify_in_process
 from txconsul.agent.stored.files import CacheDirectory
 from txconsul.errors import Corrupt
@@ -29,7 +30,6 @@ from txconsul.storage.directory import (
     DataDirectory,
     DirectoryRefused,
     OpenDirectory,
-    OwnDirectory,
     load_node_id,
     store_node_id,
 )
@@ -78,6 +78,7 @@ class Stores(NamedTuple):
     @ivar new_scratch_file: makes a temporary file for a restore.
     @ivar log_file: reopens C{log_file}, which may be on another disk.
     @ivar own_directory: for the agent's other files in the data directory.
+    @ivar foreign_reason: see L{ForeignDirectory.reason}.
     """
 
     node_id: str
@@ -105,6 +106,7 @@ class Stores(NamedTuple):
     new_scratch_file: Callable[[], ScratchFile] = ScratchFile
     log_file: Worker = Inline()
     own_directory: Files = Files()
+    foreign_reason: Callable[[], str] = str
 
 
 class _Threads:
@@ -195,22 +197,26 @@ def on_disk(
     directory.open(LOCK_SECONDS)
     with ExitStack() as on_error:
         on_error.callback(directory.close)
-        own_directory = OwnDirectory(path)
+        foreign = ForeignDirectory(directory)
+        own_directory = AgentDirectory(path, foreign.reason)
+        on_error.callback(own_directory.release)
         stored_id = _stored_node_id(directory, is_configured=bool(node_id))
         gossip_thread = DiskThread(reactor, "gossip")
         threads = _Threads(reactor)
         vote_thread = DiskThread(reactor, "raft vote")
-        raft = _open_raft(directory, backend, reactor)
+        raft = _open_raft(directory, backend, reactor, foreign)
         on_error.callback(raft.close)
         effective_id = node_id.lower() or stored_id
         if not effective_id:
             _refuse_group_without_id(directory, raft.log, raft.snapshots)
             effective_id = new_id()
+        foreign.refuse_if_replaced()
         raft.accept(effective_id, stored_id)
         recovery = None if backend is None else find_peers_file(directory.raft)
         if effective_id != stored_id:
             store_node_id(directory.node_id, effective_id)
-        history, history_files = _open_history(directory, reactor) if kv_events else (None, None)
+        foreign.start(effective_id)
+        history, history_files = _open_history(directory, reactor, foreign) if kv_events else (None, None)
         if not kv_events and directory.kv_events.exists():
             _log.warn("kv_events is off, so the history in {path} is deleted", path=str(directory.kv_events))
             _delete_history(directory)
@@ -228,6 +234,7 @@ def on_disk(
             await gossip_thread.close()
             await threads.signing.close()
         finally:
+            own_directory.release()
             directory.close()
 
     return Stores(
@@ -252,10 +259,11 @@ def on_disk(
         CacheDirectory(str(directory.cache), own_directory, threads.cache) if uses_cache else None,
         FilesInDirectory(path, own_directory),
         data_directory=directory.path,
-        raft_files=FilesInDirectory(str(directory.raft), own_directory),
+        raft_files=RaftFiles(str(directory.raft), raft.files, foreign),
         new_scratch_file=partial(ScratchFile, threads.scratch, str(directory.path)),
         log_file=threads.log_file,
         own_directory=own_directory,
+        foreign_reason=foreign.reason,
     )
 
 
@@ -266,6 +274,7 @@ class _NoBackend:
         disk = MemoryDisk(reactor)
         self.log, self.stable, self.snapshots = MemoryLogStore(disk), MemoryStableStore(disk), MemorySnapshotStore(disk)
         self.publish_metrics = LogCounts().publish
+        self.files = Files()
 
     def accept(self, node_id: str, stored_id: str | None) -> None:
         """There is nothing to check."""
@@ -274,13 +283,15 @@ class _NoBackend:
         return succeed(None)
 
 
-def _open_raft(directory: DataDirectory, backend: Backend | None, reactor: IReactor) -> OpenBackend | _NoBackend:
+def _open_raft(
+    directory: DataDirectory, backend: Backend | None, reactor: IReactor, foreign: ForeignDirectory
+) -> OpenBackend | _NoBackend:
     """Open Raft's stores. A client agent ignores what a server has left in its directory."""
     if backend is None:
         return _NoBackend(reactor)
     from txconsul.agent.server.backends import OpenBackend
 
-    return OpenBackend(directory, backend, reactor, partial(DiskThread, reactor))
+    return OpenBackend(directory, backend, reactor, partial(DiskThread, reactor), foreign.reason)
 
 
 def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | None:
@@ -307,7 +318,9 @@ def _delete_history(directory: DataDirectory) -> None:
     shutil.rmtree(directory.kv_events, ignore_errors=True)
 
 
-def _open_history(directory: DataDirectory, reactor: IReactor) -> tuple[SegmentLog, OpenDirectory]:
+def _open_history(
+    directory: DataDirectory, reactor: IReactor, foreign: ForeignDirectory
+) -> tuple[SegmentLog, OpenDirectory]:
     """Open the history of the keys' changes with its directory. A damaged one is deleted, so the server can start."""
     from txconsul.storage.segments import SegmentLog  # only for servers
 
@@ -317,7 +330,7 @@ def _open_history(directory: DataDirectory, reactor: IReactor) -> tuple[SegmentL
     def open_log() -> tuple[SegmentLog, OpenDirectory]:
         path.mkdir(mode=0o700, exist_ok=True)
         with DiskErrors(str(path)):
-            files = OpenDirectory(str(path))
+            files = OpenDirectory(str(path), foreign.reason)
         try:
             return SegmentLog(str(path), thread, files=files), files
         except BaseException:

@@ -26,6 +26,7 @@ WEAKER_ACLS, WEAKER_TLS, WEAKER_GOSSIP = "weaker-acls", "weaker-tls", "weaker-go
 NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN, FOREIGN_INVITATION = "new-authority", "new-management-token", "foreign-invitation"
 LOST_RAFT_DATA, FORMER_SERVER = "lost-raft-data", "former-server"
 LOST_DATA_FILES, LOST_REGISTRATION, LOST_SOCKET = "lost-data-files", "lost-registration", "lost-socket"
+WITHOUT_DISK = "without-disk"
 UNSTORED_CHANGE, OTHER_CLUSTER = "unstored-change", "other-cluster"
 #: The codes that an agent finds only of itself, since no server takes its report.
 REMOVED_AGENT, WRONG_ADDRESS, SECOND_FOUNDER = "removed-agent", "wrong-address", "second-founder"

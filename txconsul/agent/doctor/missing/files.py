@@ -14,7 +14,7 @@ from pathlib import Path
 from twisted.logger import Logger
 
 from txconsul.agent.agent_warnings import AgentWarnings
-from txconsul.records.operator.client_problems import LOST_DATA_FILES, LOST_SOCKET
+from txconsul.records.operator.client_problems import LOST_DATA_FILES, LOST_SOCKET, WITHOUT_DISK
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import HasNeededFiles
 
@@ -40,17 +40,20 @@ class DataFiles:
         texts: Mapping[str, str],
         worker: Worker,
         warnings: AgentWarnings,
+        foreign_reason: Callable[[], str] = str,
     ) -> None:
         """
         Prepare the comparisons. The first one notes which files are there. Without a data directory, there are none.
 
         @param stores: the stores of Raft. Stores from plugins name no files, and are ignored.
         @param texts: by the name of a file, a text in lower case that shows that the file is this agent's.
+        @param foreign_reason: returns why the directory at the path is no copy of the agent's own, if it is none.
         """
         self._directory = directory
         self._stores = [store for store in stores if isinstance(store, HasNeededFiles)]
         self._worker = worker
         self._texts = texts
+        self._foreign_reason = foreign_reason
         self._warnings = warnings
         self._is_busy = False
         #: Used only in the worker: device and inode of each needed path, and the files of L{_KEPT} that were there.
@@ -68,7 +71,7 @@ class DataFiles:
         if directory is None or self._is_busy:
             return
         self._is_busy, needed = True, self._needed(directory)
-        comparing = self._worker.run(self._find_lost, directory, needed)
+        comparing = self._worker.run(self._inspect, directory, needed)
         comparing.addCallback(self._warn_of, directory, needed)
         comparing.addErrback(lambda reason: _log.failure("Cannot check the data directory", reason))
         comparing.addCallback(self._finish)
@@ -81,7 +84,12 @@ class DataFiles:
         of_raft = [path for store in self._stores for path in store.needed_files()]
         return [str(directory), str(directory / "serf"), *of_raft]
 
-    def _warn_of(self, paths: Sequence[str], directory: Path, needed: Sequence[str]) -> None:
+    def _warn_of(self, found: tuple[str, Sequence[str]], directory: Path, needed: Sequence[str]) -> None:
+        foreign_reason, paths = found
+        if foreign_reason:
+            self._warnings.add(WITHOUT_DISK)  # it was logged when it was found
+        else:
+            self._warnings.remove(WITHOUT_DISK)
         obsolete = {*needed} - {*self._needed(directory)}  # the agent itself may have deleted these meanwhile
         lost = [path for path in paths if path not in obsolete]
         if not lost:
@@ -95,6 +103,11 @@ class DataFiles:
         )
 
     # ---- in the thread ----
+
+    def _inspect(self, directory: Path, needed: Sequence[str]) -> tuple[str, list[str]]:
+        """Return why the directory is foreign, or else the lost paths. The repair of a loss would harm foreign data."""
+        reason = self._foreign_reason()
+        return reason, [] if reason else self._find_lost(directory, needed)
 
     def _find_lost(self, directory: Path, needed: Sequence[str]) -> list[str]:
         self._identities = {path: self._identities.get(path) for path in needed}

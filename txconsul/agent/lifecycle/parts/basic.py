@@ -79,7 +79,9 @@ class BasicParts:
         self.telemetry = Telemetry(metrics, clock, environment.now_utc, environment.collector_callbacks, sinks)
         self.telemetry.setServiceParent(parent)
         of_raft, texts = (stores.log, stores.stable, stores.snapshots), _own_texts(configuration, stores, secured)
-        self._data_files = DataFiles(stores.data_directory, of_raft, texts, stores.files, self.warnings)
+        self._data_files = DataFiles(
+            stores.data_directory, of_raft, texts, stores.files, self.warnings, stores.foreign_reason
+        )
         addresses = (*configuration.http_addresses, *configuration.https_addresses, *configuration.grpc_addresses)
         self._socket_files = SocketFiles([one.path for one in addresses if one.path], stores.files, self.warnings)
         self.telemetry.listeners.append(lambda _: self.compare_files())

@@ -78,6 +78,7 @@ class ClusterParts:
             entropy=environment.random.randbytes,
             directory=stores.serf,
             worker=stores.worker,
+            files=stores.own_directory,
             nameserver=environment.nameserver,
             joined=lambda: environment.notify("READY=1"),
             is_new_replica=configuration.read_replica and not stores.log.last,

@@ -100,7 +100,8 @@ class RequestParts:
         basic.metrics.gauges(self.delegate.gauges)
         # A server regularly writes the time to this file, so that it can refuse to start after too long an absence.
         if (path := last_seen_file(configuration)) is not None:
-            LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
+            last_seen = LastSeen(path, environment.now_utc, clock, basic.stores.worker, basic.stores.own_directory)
+            last_seen.setServiceParent(basic.parent)
 
         responses = self._make_stored_responses(basic, cluster) if basic.stored.is_enabled else None
         tokens = self.context.token_resolver if self.server is None else self.server.context.acl.primary_tokens
@@ -322,7 +323,9 @@ class RequestParts:
         if (directory := stores.data_directory) is not None:
             # This service writes to the file raft-progress how far the server has come in the Raft log. A later start
             # can then detect that the Raft data was replaced with an older copy.
-            recorder = ProgressRecorder(directory, consensus, stores.log, warnings, basic.clock, stores.worker)
+            recorder = ProgressRecorder(
+                directory, consensus, stores.log, warnings, basic.clock, stores.worker, stores.own_directory
+            )
             recorder.setServiceParent(delegate)
         return delegate
 

@@ -22,7 +22,7 @@ from txconsul.raft.log import RaftLog, continues_snapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration
 from txconsul.storage.directory import DataDirectory
-from txconsul.storage.group_id import read_group_id
+from txconsul.storage.group_id import GROUP_ID_NAME, read_group_id
 
 
 class RaftData:
@@ -72,6 +72,7 @@ class RaftData:
         @raise Corrupt: the text names the files and the repair.
         @raise BadPeers: C{peers.json} cannot be used.
         """
+        self._check_renamed_vote()
         if progress.node_id not in ("", node_id, stored_id) and not self._has_peers_file:
             raise Corrupt(
                 f"{self._directory.node_id}: this server's ID is {node_id}, but {self._progress_path} says that its"
@@ -89,9 +90,32 @@ class RaftData:
         if self._has_peers_file:
             self._check_peers_file(node_id)
 
+    def _check_renamed_vote(self) -> None:
+        """Explain a missing vote that a running server has renamed, because it took this directory for a copy."""
+        raft = self._directory.raft
+        if self._term or not (renamed := sorted(raft.glob("vote.stale*"))):
+            return
+        try:
+            newest_term(self._term, self._log, self.snapshot)
+        except Corrupt as error:
+            raise Corrupt(
+                f"{error}. A running server has renamed it to {renamed[-1]}, because this directory took the place of"
+                " its own. Compare node-id and raft/group-id with those in the directory where that server started,"
+                " which may be below the mount point. If both are equal, this is an outdated copy: put the original"
+                " back. If one differs, or only this directory has a group-id, this is a disk that was mounted late"
+                f" under txconsul 0.12.0: rename the file back to vote, and delete {raft / GROUP_ID_NAME} and"
+                f" {self._progress_path}"
+            ) from None
+
     def _check_group_ids(self, progress: RaftProgress) -> None:
         if self._snapshots_id not in ("", self.group_id):
-            raise self._foreign_snapshot(f"it is of the Raft group {self._snapshots_id}, and raft/ of {self.group_id}")
+            error = self._foreign_snapshot(
+                f"it is of the Raft group {self._snapshots_id}, and raft/ of {self.group_id}"
+            )
+            raise Corrupt(
+                f"{error}. If this disk was mounted after txconsul 0.12.0 had started, keep the snapshot, and delete"
+                f" {self._directory.raft / GROUP_ID_NAME} and {self._progress_path}, which that server has overwritten"
+            )
         if self.group_id and progress.group_id not in ("", self.group_id):
             raise self._other_than_before(
                 f"the data is from another cluster, the Raft group {self.group_id}", f"the group {progress.group_id}"

@@ -16,7 +16,7 @@ from twisted.logger import Logger
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ILogStore
 from txconsul.storage.directory import replace_text, sync_directory
-from txconsul.storage.file_system import DiskErrors
+from txconsul.storage.file_system import DiskErrors, Files
 
 PROGRESS_NAME = "raft-progress"
 #: The most bytes of a valid file.
@@ -78,11 +78,11 @@ class ProgressFile:
         _log.warn("{path} is damaged, and is not used", path=str(self.path))
         return RaftProgress()
 
-    def write(self, progress: RaftProgress) -> None:
+    def write(self, progress: RaftProgress, files: Files | None = None) -> None:
         """Replace the file durably: a line of JSON, and a line with its checksum."""
         line = msgspec.json.encode(progress)
         with DiskErrors(str(self.path)):
-            replace_text(self.path, f"{line.decode()}\n{_checksum(line)}")
+            replace_text(self.path, f"{line.decode()}\n{_checksum(line)}", files)
 
     def delete(self) -> None:
         """Delete the file durably."""

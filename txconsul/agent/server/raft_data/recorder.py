@@ -19,6 +19,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.operator.client_problems import LOG_SET_ASIDE
 from txconsul.storage.disk_thread import Worker
+from txconsul.storage.file_system import Files
 
 #: Seconds between two writes. After a crash, a copy of the log from within this time is not recognized as older.
 WRITE_SECONDS = 10.0
@@ -35,6 +36,7 @@ class ProgressRecorder(PeriodicService, Observer):
         warnings: AgentWarnings,
         clock: IReactorTime,
         worker: Worker,
+        files: Files | None = None,
     ) -> None:
         """
         Begin to observe the server's Raft. Nothing is written before the start.
@@ -47,6 +49,7 @@ class ProgressRecorder(PeriodicService, Observer):
         self._log_store = log
         self._warnings = warnings
         self._worker = worker
+        self._files = files
         self._written: RaftProgress | None = None
         self._has_copies = True  # until the directory was read; only a start makes a copy
         self._errors = ThrottledLog(clock, "txconsul.storage")
@@ -85,7 +88,7 @@ class ProgressRecorder(PeriodicService, Observer):
         if progress is None or progress == self._written:
             return succeed(None)
         self._written = progress
-        writing = self._worker.run(ProgressFile(self._directory).write, progress)
+        writing = self._worker.run(ProgressFile(self._directory).write, progress, self._files)
         return self._job.track(writing).addErrback(self._on_failure)
 
     def _on_failure(self, failure: Failure) -> None:

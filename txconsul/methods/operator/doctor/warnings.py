@@ -171,6 +171,14 @@ WARNINGS: Mapping[str, WarningWords] = {
         "machine, with an empty data directory. If no other server has the data, restore that snapshot.",
         CRITICAL,
     ),
+    codes.WITHOUT_DISK: WarningWords(
+        "{} runs without its disk",
+        "The data directory of {} has other data than at the agent's start, as when a disk is mounted late. The agent "
+        "does not use or change that data. Its next start does, and lacks everything that it has stored since.",
+        "If it is a server, first save its present data with 'txconsul snapshot save FILE'. Then restart the agent, "
+        "and make its unit wait for the mount. If the wrong disk was mounted, unmount that instead.",
+        CRITICAL,
+    ),
     codes.LOST_REGISTRATION: WarningWords(
         "{} has lost a service or a check",
         "The stored registration of a service or a check at {} is damaged, so it is missing since the agent's start. "
