@@ -15,7 +15,7 @@ from txconsul.agent.snapshots import spared_archives
 from txconsul.agent.snapshots.schedule import ArchiveNames
 from txconsul.agent.snapshots.storage import Directory, StorageFailed
 from txconsul.leader.cluster_initialization import origin
-from txconsul.state.origin import SPARED_KEY
+from txconsul.state.origin import ORIGIN_KEY, SPARED_KEY
 from txconsul.testing import MemoryCluster
 
 INTERVAL = 60
@@ -287,5 +287,13 @@ class RecordTests(SynchronousTestCase):
         self.assertEqual([newest for newest in (0, 5, 9, 10) if spared.must_add(newest)], [9])
 
     def test_restoreWithoutRecord(self):
-        """A cluster without a record adds none to a restored state."""
-        self.assertEqual(spared_archives.record_after_restore(RoleLeader().store, lambda: "id", "checksum"), b"")
+        """A cluster that was founded without a record adds none to a restored state."""
+        store = RoleLeader().with_metadata(ORIGIN_KEY, "origin").store
+        self.assertEqual(spared_archives.record_after_restore(store, lambda: "id", "sum", takes_snapshots=True), b"")
+
+    def test_restoreBeforeFirstWrites(self):
+        """A restore before the first leader's writes adds the record, if that leader takes scheduled snapshots."""
+        store = RoleLeader().store
+        for takes in (True, False):
+            added = spared_archives.record_after_restore(store, lambda: "id", "sum", takes_snapshots=takes)
+            self.assertEqual(SPARED_KEY.encode() in added, takes)

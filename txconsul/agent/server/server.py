@@ -288,7 +288,7 @@ class ServerService(ReportingMultiService, Observer):
             slices,
             self.new_scratch_file,
             lambda: self.guards.rewriter,
-            partial(record_after_restore, self.store, environment.new_id),
+            partial(record_after_restore, self.store, environment.new_id, takes_snapshots=settings.takes_snapshots),
             self._on_restore,
         )
         self.context = ServerContext(

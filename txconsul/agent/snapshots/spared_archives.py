@@ -76,15 +76,18 @@ def _encode(record: SparedRecord) -> str:
     return msgspec.json.encode(record).decode()
 
 
-def record_after_restore(store: Store, new_id: Callable[[], str], checksum: str) -> bytes:
+def record_after_restore(store: Store, new_id: Callable[[], str], checksum: str, *, takes_snapshots: bool) -> bytes:
     """
     Return the running cluster's record, encoded for the end of a state that is about to be restored; empty for none.
 
     It replaces an earlier record in that state. So no leader ever sees the restored state without it.
 
     @param checksum: of that state.
+    @param takes_snapshots: whether this server writes a record as the first leader. A restore may come before that.
     """
     entry = store.tables.metadata.rows.get(SPARED_KEY)
+    if entry is None and takes_snapshots and is_new_state(store):
+        entry = SystemMetadataEntry(key=SPARED_KEY, value=_encode(SparedRecord()))
     if entry is None:
         return b""
     record = replace(_decode(entry.value), restore_id=new_id(), restored_checksum=checksum, restored=())
