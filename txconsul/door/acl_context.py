@@ -135,6 +135,7 @@ class ACLContext:
     @ivar keeps_own_tokens: whether it was its own primary with ACLs, and does not follow the configured one yet.
     @ivar awaits_role: whether this server is starting, and its state will soon show whether it keeps its own tokens.
     @ivar replication_token: the secret for requests to the primary datacenter; empty for none.
+    @ivar listen_to_tokens: adds a function that is called whenever that secret may have changed.
     @ivar initial_token: the secret in this server's C{acl.tokens.initial_management}; empty for none.
     @ivar reset_index: the index with which an operator allows a second bootstrap; 0 for none.
     @ivar forget_reset: deletes that index, so that it works only once.
@@ -152,6 +153,7 @@ class ACLContext:
     keeps_own_tokens: Callable[[], bool] = lambda: False
     awaits_role: Callable[[], bool] = lambda: False
     replication_token: Callable[[], str] = str
+    listen_to_tokens: Callable[[Callable[[], object]], object] = lambda listener: None
     initial_token: str = field(default="", repr=False)
     reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0)
     forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None)

@@ -37,6 +37,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.query import Context, QueryOptions
+from txconsul.scheduling.alarm import Alarm
 from txconsul.scheduling.query_loop import Incomplete, follow
 from txconsul.state.commands import encode_command
 from txconsul.steps import Steps
@@ -68,6 +69,7 @@ _HIDDEN_ENTRIES = (
     "acl.tokens.replication may not read some of them, so these are missing or outdated here, deny intentions too."
     ' It needs operator = "write" and service_prefix "" { policy = "read" intentions = "read" }'
 )
+_NO_TOKEN = "acl.tokens.replication is not set"
 
 T = TypeVar("T")
 Result = TypeVar("Result")
@@ -259,6 +261,9 @@ class Replication(Service, ABC):
     """
     While leading: copy something from another datacenter whenever it changes there. Subclasses define what.
 
+    A new token may read more than the old one, so it ends a waiting query or a pause, and everything is compared again.
+    A round that is writing finishes first.
+
     @ivar index: the replicated index of the other datacenter; 0 if unknown.
     @ivar omission: what the last round had to leave out, and why; empty for nothing.
     @ivar backoff: the pauses after errors.
@@ -283,22 +288,50 @@ class Replication(Service, ABC):
         self._job = job
         self.jobs = [job]
         self._problem = ""
+        self._first_token = ""  # of the running loop
+        self._is_writing = False
+        self._token_alarm = Alarm(server.clock, self._use_new_token)
+        server.acl.listen_to_tokens(self._notice_new_token)
 
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
         self._problem = ""
         self.source.started(self._job)
-        self._copying = follow(
-            self._update, self._server.clock, self.backoff, job=self._job, failed=self._on_error, interval=self.pause
-        )
+        self._start_loop()
 
     def stopService(self) -> None:
         """Leadership was lost: the next leader compares everything."""
         super().stopService()
+        self._stop_loop()
+
+    def _start_loop(self) -> None:
+        self._first_token, self._is_writing = self._token(), False
+        self._copying = follow(
+            self._update, self._server.clock, self.backoff, job=self._job, failed=self._on_error, interval=self.pause
+        )
+
+    def _stop_loop(self) -> None:
         copying, self._copying, self.index = self._copying, None, 0
         if copying is not None:
             copying.cancel()
+        self._token_alarm.cancel()
+
+    def _token(self) -> str:
+        """Return the secret for requests to the source; empty for none."""
+        return self._server.acl.replication_token()
+
+    def _notice_new_token(self) -> None:
+        if self.running and self._token() != self._first_token:
+            self._token_alarm.set(self._server.clock.seconds())
+
+    def _use_new_token(self) -> None:
+        if self._is_writing:  # the end of the round sets the alarm again
+            return
+        self._stop_loop()
+        if self._problem:  # it counts until a round succeeds
+            self._job.failed(self._problem, lasting=True)
+        self._start_loop()
 
     def is_ready(self) -> bool:
         """Whether a round can run, for example because there is a token."""
@@ -338,23 +371,34 @@ class Replication(Service, ABC):
         return QueryOptions(min_query_index=min_index, max_query_time=seconds * SECOND)
 
     async def _verify_response(self, version: int, min_index: int, index: int, has_changes: bool) -> None:
-        """Verify the source, unless its response changes nothing and gives no reason for doubt."""
+        """
+        Verify the source, unless its response changes nothing and gives no reason for doubt. Call this before the
+        changes are written: from now on, a new token lets the round finish.
+        """
+        self._is_writing = has_changes
         if has_changes or index < min_index or self.source.problem:
             await self.source.before_applying(version)
 
     async def _update(self, index: int) -> int | Incomplete:
-        while not self.is_ready():
-            self._job.failed("acl.tokens.replication is not set")
-            await deferLater(self._server.clock, PAUSE_SECONDS)
-        self._job.started()
-        index = await self.copy(index)
+        if not self.is_ready():
+            self._warn(_NO_TOKEN)
+            self._job.failed(_NO_TOKEN, lasting=True)
+            await Deferred()  # a new token starts another loop
+        # Without a token, the source does not say whether its lists hide something.
+        lacks_token = self._server.token_resolver is not None and not self._token()
+        try:
+            index = await self.copy(index)
+        finally:
+            self._is_writing = False
+            self._notice_new_token()
+        problem = self.omission or (_NO_TOKEN if lacks_token else "")
         if self.running:
             self.index = index
-            self._warn(self.omission)
-            if not self.omission:
+            self._warn(problem)
+            if not problem:
                 self.source.succeeded(self._job)
             self.report(None)
-        return Incomplete(index, self.omission) if self.omission else index
+        return Incomplete(index, problem) if problem else index
 
     def _on_error(self, error: TxconsulError) -> None:
         self.index = 0
@@ -395,11 +439,11 @@ class Replicator(Replication, Generic[Item]):
 
     def _gauges(self) -> Iterator[Gauge]:
         runs, metric = bool(self.running), f"leader.replication.{self._type.metric}"
-        yield Gauge(f"{metric}.status", int(self.index > 0 and not self.omission) if runs else nan)
+        yield Gauge(f"{metric}.status", int(self.index > 0 and not self._problem) if runs else nan)
         yield Gauge(f"{metric}.index", self.index if runs else nan)
 
     def is_ready(self) -> bool:
-        return bool(self._server.acl.replication_token()) or not self._type.needs_token
+        return bool(self._token()) or not self._type.needs_token
 
     def report(self, error: TxconsulError | None) -> None:
         self._report(self.index, error)

@@ -448,7 +448,7 @@ class DefaultTokenTests(FoundedTestCase):
         self.tokens = {"root": True, "plain": False, "allow": RootDenied(), "down": NoLeader()}
         self.own, self.warnings, self.asked = AgentTokens(), AgentWarnings(), []
         self.guard = DefaultTokenGuard(self.own, self.ask, "dc1", self.warnings, self.clock)
-        self.own.changed = self.guard.on_changed
+        self.own.listen(self.guard.on_changed)
 
     def ask(self, method, request, context):
         self.asked.append(context.token)

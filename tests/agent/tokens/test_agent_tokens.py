@@ -28,9 +28,10 @@ class AgentTokensTests(SynchronousTestCase):
         self.assertEqual(tokens.agent, "d")
 
     def test_changes(self) -> None:
-        """The callback is called after a change, and only then."""
+        """A listener is called after a change, and only then."""
         changes = []
-        tokens = AgentTokens(changed=lambda: changes.append(tokens.default))
+        tokens = AgentTokens()
+        tokens.listen(lambda: changes.append(tokens.default))
         tokens.set("default", "d")
         tokens.set("acl_token", "d")
         self.assertEqual(changes, ["d"])

@@ -221,6 +221,36 @@ class WatcherTests(WatchingCase):
         request = self.asked[-1][0]
         self.assertEqual((request.target, request.header(b"x-consul-token")), (b"/v1/catalog/services?wait=5m", b"new"))
 
+    def test_newDefaultToken(self) -> None:
+        """A new default token lets only the watches without a token ask again. An equal result calls no handler."""
+        self.watch(KEY, SERVICES)
+        self.watchers.startService()
+        self.asked[-1][1].callback(says({"a": []}, 5))
+        self.changes[0][1].callback(True)
+        self.watchers.change_default_token("new")
+        self.assertEqual(self.targets()[3:], [b"/v1/catalog/services?wait=5m"])
+        self.asked[-1][1].callback(says({"a": []}, 5))
+        self.assertEqual(len(self.changes), 1)
+
+    def test_newDefaultTokenDuringHandler(self) -> None:
+        """A new default token lets a running handler finish. The next query does not wait."""
+        self.watch(SERVICES)
+        self.watchers.startService()
+        self.asked[-1][1].callback(says({"a": []}, 5))
+        self.watchers.change_default_token("new")
+        self.assertNoResult(self.changes[0][1])
+        self.changes[0][1].callback(True)
+        self.assertEqual(self.targets(), [b"/v1/catalog/services?wait=5m"] * 2)
+
+    def test_sameOrClearedDefaultToken(self) -> None:
+        """An unchanged or cleared default token starts no query."""
+        self.watchers.change_default_token("old")
+        self.watch(SERVICES)
+        self.watchers.startService()
+        for token in "old", "":
+            self.watchers.change_default_token(token)
+        self.assertEqual(len(self.asked), 1)
+
     def test_restartWithNewToken(self) -> None:
         """C{repeat_at_start = false} repeats nothing after a restart with another token."""
         self.handle_and_restart({**ONLY_CHANGES, "token": "old"}, {"a": []}, {**ONLY_CHANGES, "token": "new"})

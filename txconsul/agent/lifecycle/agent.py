@@ -199,7 +199,9 @@ class Agent(ReportingMultiService):
             cluster.federate_by_gateways(self.server.store, local.check_environment.start)
         # The cursors record what each watch has last reported to its handler.
         cursors = Cursors(configuration.data_dir or None, basic.file_writer)
-        self._watchers = Watchers(cursors, partial(self._make_watcher, cursors))
+        self._watchers = Watchers(cursors, partial(self._make_watcher, cursors), basic.tokens.default)
+        # Watches use the HTTP API, whose listener was added earlier, and so has the new token by then.
+        basic.tokens.listen(lambda: self._watchers.change_default_token(basic.tokens.default))
         self._watchers.change(configured_watches(configuration.watches))
         self._external_checks = ExternalCheckParts(basic, requests.door)
         if configuration.auto_reload_config:

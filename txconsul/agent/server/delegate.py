@@ -364,6 +364,7 @@ def _acl_context(
         is_primary=configuration.datacenter == configuration.primary_datacenter,
         replicates_tokens=configuration.acl.enable_token_replication,
         replication_token=lambda: tokens.replication,
+        listen_to_tokens=tokens.listen,
         initial_token=configuration.acl.tokens.get("initial_management", ""),
         reset_index=reset.index,
         forget_reset=reset.forget,

@@ -55,7 +55,6 @@ class AgentTokens:
     """
     @param configured: the tokens of C{acl.tokens}, by name.
     @param file: stores the tokens that were set by the HTTP API; None to store none.
-    @ivar changed: called after a token has changed.
     """
 
     _log = Logger("txconsul.agent")
@@ -65,19 +64,26 @@ class AgentTokens:
         configured: Mapping[str, str] | None = None,
         file: Path | None = None,
         writer: FileWriter | None = None,
-        changed: Callable[[], object] = lambda: None,
     ) -> None:
         self._configured = dict(configured or {})
         self._issued: Mapping[str, str] = {}
         self._file = file
         self._writer = writer or FileWriter()
         self._set = self._read()
-        self.changed = changed
+        self._listeners: list[Callable[[], object]] = []
         for name in sorted(self._set.keys() & self._configured.keys()):
             self._log.warn(
                 '"{name}" token present in both the configuration and persisted token store, using the persisted token',
                 name=name,
             )
+
+    def listen(self, listener: Callable[[], object]) -> None:
+        """Call a function whenever a token may have changed. Listeners are called in the order of their addition."""
+        self._listeners.append(listener)
+
+    def _call_listeners(self) -> None:
+        for listener in self._listeners:
+            listener()
 
     def _get(self, name: str) -> str:
         return self._set.get(name, self._configured.get(name) or self._issued.get(name, ""))
@@ -144,7 +150,7 @@ class AgentTokens:
         changed = self._set.get(kind) != token
         self._set[kind] = token
         if changed:
-            self.changed()
+            self._call_listeners()
         self._log.info("Updated agent's ACL token: token={name}", name=name)
         return self._write()
 
@@ -152,19 +158,19 @@ class AgentTokens:
         """Use the tokens of a reloaded configuration. Tokens that are stored in the file still take precedence."""
         self._configured = dict(configured)
         self._set = {} if self._file is None else self._tokens_to_store()
-        self.changed()
+        self._call_listeners()
 
     def use_issued(self, issued: Mapping[str, str]) -> None:
         """Use the tokens that the servers of a secured cluster have issued, for the kinds that have no other."""
         if issued != self._issued:
             self._issued = issued
-            self.changed()
+            self._call_listeners()
 
     def replace_configured(self, name: str, old: str, new: str) -> None:
         """Replace one configured token if it is C{old}, as a reload would. The others stay as they are."""
         if self._configured.get(name, "") == old != new:
             self._configured[name] = new
-            self.changed()
+            self._call_listeners()
 
     # ---- the file ----
 

@@ -82,10 +82,18 @@ class Watcher:
         """Use a new definition of this watch. With another token, ask again, but let a running handler finish."""
         before, self._watch = self._watch, watch
         if watch.plan.token != before.plan.token:
-            self._progress.skip_wait()
-            if not self._is_handler_running:
-                self.stop()
-                self.start()
+            self._ask_again()
+
+    def on_new_default_token(self) -> None:
+        """Ask again, unless the watch has a token of its own. A running handler finishes first."""
+        if not self._watch.plan.token:
+            self._ask_again()
+
+    def _ask_again(self) -> None:
+        self._progress.skip_wait()
+        if not self._is_handler_running:
+            self.stop()
+            self.start()
 
     async def _update(self, count: int) -> int | Incomplete:
         """Wait for a change, and handle it. A watch may wait for a hash, so the index is a count of new responses."""
@@ -133,9 +141,11 @@ class Watchers(Service):
     All watches of an agent.
 
     @param make: creates the L{Watcher} of a watch.
+    @param default_token: the agent's present one.
     """
 
-    def __init__(self, cursors: Cursors, make: Callable[[ConfiguredWatch], Watcher]) -> None:
+    def __init__(self, cursors: Cursors, make: Callable[[ConfiguredWatch], Watcher], default_token: str = "") -> None:
+        self._default_token = default_token
         self._cursors = cursors
         self._make = make
         self._watches: list[ConfiguredWatch] = []
@@ -153,6 +163,16 @@ class Watchers(Service):
         self._watchers = {new_keys.get(key, key): watcher for key, watcher in self._watchers.items()}
         if self.running:
             self._start_and_stop()
+
+    def change_default_token(self, token: str) -> None:
+        """
+        Let the watches ask again if the agent has a new default token. A cleared token starts nothing, since handlers
+        would get empty results, although nothing was deleted.
+        """
+        before, self._default_token = self._default_token, token
+        if token and token != before:
+            for watcher in self._watchers.values():
+                watcher.on_new_default_token()
 
     def startService(self) -> None:
         """Start all watches."""

@@ -120,16 +120,19 @@ class KeyReplicator(Replication):
     def _gauges(self) -> Iterator[Gauge]:
         if self.running:
             labels = (("prefix", self._settings.destination),)
-            yield Gauge("kv.replication.status", int(self.index > 0 and not self.omission), labels)
+            yield Gauge("kv.replication.status", int(self.index > 0 and not self._problem), labels)
             yield Gauge("kv.replication.lag", self._lag, labels)
 
     # ---- one round ----
+
+    def _token(self) -> str:
+        return self._settings.token or super()._token()
 
     def pause(self) -> float:
         return max(PAUSE_SECONDS, self._keys * PAUSE_SECONDS_PER_KEY)
 
     def report(self, error: TxconsulError | None) -> None:
-        if error is None and not self.omission:
+        if error is None and not self._problem:
             self._behind_since, self._last_success = None, self._wall()
         else:
             self._mark_behind()

@@ -126,7 +126,7 @@ class ServingParts:
             leave=leaving.leave,
             reload=lambda: reloading.reload().addCallback(lambda _: basic.warnings.unapplied_settings),
         )
-        basic.tokens.changed = self._on_tokens_changed
+        basic.tokens.listen(self._on_tokens_changed)
         if configuration.acl.sends_tokens:
             self._on_tokens_changed()
 
