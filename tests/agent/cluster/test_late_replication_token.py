@@ -58,6 +58,14 @@ class LateTokenTests(LoggingTestCase):
         self.cluster.advance(AT_ONCE_SECONDS)
         self.assertEqual((self.copies(), set(self.successes().values())), ([200] * 3, {True}))
 
+    def test_readyForPromotion(self):
+        """The secondary is ready for promotion at once with its token, which includes the mesh's root certificate."""
+        self.assertFalse(self.check_promotion()["Ready"])
+        self.set_token(ROOT)
+        self.cluster.advance(AT_ONCE_SECONDS)
+        check = self.check_promotion()
+        self.assertTrue(check["Ready"], check)
+
     def test_replacedToken(self):
         """A token that replaces a wrong one ends the pauses after the errors."""
         self.set_token("11111111-2222-3333-4444-555555555555")
@@ -74,7 +82,8 @@ class LateTokenTests(LoggingTestCase):
         self.secondary.kill()
         self.secondary.start()
         self.cluster.advance(30)
-        self.assertTrue(self.check_promotion()["Ready"])
+        check = self.check_promotion()
+        self.assertTrue(check["Ready"], check)
 
     def test_writingRound(self):
         """A round that is writing finishes before the new token is used."""

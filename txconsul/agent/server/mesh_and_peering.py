@@ -75,9 +75,14 @@ def make_mesh(
     if settings.authority is not None:
         kind: Callable[..., CertificateAuthority]
         if settings.primary:
-            token = acl.replication_token
             kind = partial(
-                SecondaryAuthority, ask, settings.primary, token, check_role=agreement.check_role, source=source
+                SecondaryAuthority,
+                ask,
+                settings.primary,
+                acl.replication_token,
+                check_role=agreement.check_role,
+                source=source,
+                listen_to_tokens=acl.listen_to_tokens,
             )
         else:
             distribution = RootDistribution(store, ask, agreement, lambda: peers.disconnected() if peers else 0, clock)

@@ -41,7 +41,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARoot
 from txconsul.records.mesh.certificate_requests import CASignRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.scheduling.query_loop import follow
+from txconsul.scheduling.query_loop import ServersBack, follow
 from txconsul.state.store import Store
 
 #: How long the blocking query for the primary's roots may take, in seconds.
@@ -63,12 +63,14 @@ class SecondaryAuthority(CertificateAuthority):
         *,
         check_role: Callable[[], object],
         source: Callable[[], ReplicationSource],
+        listen_to_tokens: Callable[[Callable[[], object]], object] = lambda listener: None,
         **arguments: Any,
     ) -> None:
         """
         @param ask: sends requests to the C{primary} datacenter.
         @param check_role: raises an error while this datacenter must not follow another.
         @param source: returns what verifies that the roots are those of the known primary.
+        @param listen_to_tokens: adds a function that is called whenever the replication token may have changed.
         @param arguments: as L{CertificateAuthority}.
         """
         super().__init__(store, propose, **arguments)
@@ -81,6 +83,9 @@ class SecondaryAuthority(CertificateAuthority):
         self._primary_roots: tuple[CARoot, ...] = ()
         self._following: Deferred[None] | None = None
         self._following_job = Job("secondary_ca", self._clock.seconds)
+        #: Ends the pause after an error, since the primary may sign for a new token.
+        self._retries = ServersBack(self._clock)
+        listen_to_tokens(self._retries.announce)
 
     @property
     def jobs(self) -> list[Job]:
@@ -95,7 +100,9 @@ class SecondaryAuthority(CertificateAuthority):
             self._log.warn, "Cannot get an intermediate certificate from the primary datacenter yet: {error}"
         )
         backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS)
-        self._following = follow(self._update_root, self._clock, backoff, job=self._following_job, warn=warn)
+        self._following = follow(
+            self._update_root, self._clock, backoff, job=self._following_job, warn=warn, servers=self._retries
+        )
 
     def stopService(self) -> None:
         """Leadership was lost."""
@@ -188,7 +195,13 @@ class SecondaryAuthority(CertificateAuthority):
 
     async def _request_signature(self, csr: str) -> str:
         request = CASignRequest(csr=csr, datacenter=self._primary)
-        return await call_method(self._ask, ca.sign_intermediate, request, Context(token=self._replication_token()))
+        while True:
+            token = self._replication_token()
+            try:
+                return await call_method(self._ask, ca.sign_intermediate, request, Context(token=token))
+            except TxconsulError:
+                if token == self._replication_token():  # a token that has arrived meanwhile is tried without a pause
+                    raise
 
     # ---- differences from the primary ----
 
