@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from twisted.internet.defer import Deferred, fail, succeed
 
+from txconsul.errors import Unavailable
 from txconsul.gossip.files import KeyringFile
 from txconsul.serf.keyring_queries import INSTALL, LIST, REMOVE, USE, KeyResults, request
 from txconsul.serf.messages import MemberStatus
@@ -39,8 +40,30 @@ class KeyQueries:
         self._do = do
         self._file = file
         self._running: dict[tuple[int, int], tuple[KeyResults, Deferred[KeyResults]]] = {}
+        #: For each key that this node is installing, the requests to use it that wait for the end.
+        self._installing: dict[bytes, list[Deferred[None]]] = {}
 
     def start(self, operation: str, key: bytes, relay_factor: int) -> Deferred[KeyResults]:
+        """
+        Send a key query. One to use a key waits until this node has finished installing that key. Otherwise this node
+        would gossip the installation encrypted with the new key, and so split the pool for good.
+        """
+        waiting = self._installing.get(key)
+        if operation == "use" and waiting is not None:
+            waiting.append(Deferred())
+            return waiting[-1].addCallback(lambda _: self._send(operation, key, relay_factor))
+        done = self._send(operation, key, relay_factor)
+        if operation == "install" and waiting is None:
+            self._installing[key] = []
+            done.addBoth(self._end_installation, key)
+        return done
+
+    def _end_installation(self, result: T, key: bytes) -> T:
+        for request_to_use in self._installing.pop(key, ()):
+            request_to_use.callback(None)
+        return result
+
+    def _send(self, operation: str, key: bytes, relay_factor: int) -> Deferred[KeyResults]:
         query, parameters = _QUERIES[operation], QueryParameters(relay_factor=relay_factor)
 
         def send_query(node: SerfNode, now: float) -> Deferred[KeyResults]:
@@ -95,6 +118,9 @@ class KeyQueries:
 
     def stop(self) -> None:
         """The pool is stopped: end all queries with the responses received so far."""
+        while self._installing:
+            for request_to_use in self._installing.popitem()[1]:
+                request_to_use.errback(Unavailable("the gossip pool has stopped"))
         running, self._running = self._running, {}
         for results, done in running.values():
             done.callback(results)

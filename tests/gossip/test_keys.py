@@ -1,0 +1,33 @@
+"""Key queries that overlap."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.errors import Unavailable
+from txconsul.gossip.keys import KeyQueries
+
+
+class OverlapTests(SynchronousTestCase):
+    """L{KeyQueries} while the installation of a key gets no responses."""
+
+    def setUp(self):
+        self.sent = []
+        self.queries = KeyQueries(self.do, None)
+        self.queries.start("install", b"new", 0)
+
+    def do(self, verb):
+        self.sent.append(Deferred())
+        return self.sent[-1]
+
+    def test_otherKey(self):
+        """The use of another key does not wait."""
+        self.queries.start("use", b"old", 0)
+        self.assertEqual(len(self.sent), 2)
+
+    def test_stop(self):
+        """A waiting use of the key fails when the pool stops."""
+        using = self.queries.start("use", b"new", 0)
+        self.queries.stop()
+        self.failureResultOf(using, Unavailable)
