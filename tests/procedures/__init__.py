@@ -1,0 +1,1 @@
+"""The procedures of the manual, with their steps in other orders."""
