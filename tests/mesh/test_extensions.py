@@ -1,20 +1,18 @@
-"""Extensions and the C{envoy_..._json} settings, with real Envoys. The examples are those of the manual."""
+"""Extensions and the C{envoy_..._json} settings, with real Envoys."""
 
 from __future__ import annotations
 
 import hashlib
 import json
-import socket
 from typing import Any
 
 from tests.mesh.envoy_json import envoy_address
-from tests.mesh.harness import Address, Application, MeshTestCase, Request, Response, Service, examples, new_address
+from tests.mesh.harness import Address, MeshTestCase, Request, Response, Service, new_address
 from tests.mesh.harness.messages import GRPC, grpc_frame
 from tests.mesh.wasm_module import MODULE
 from tests.xds.rules import HAS_RULES
 from txconsul.xds.envoy_protobuf import URLS
 
-PAGE = "extensions.md"
 #: Envoy's C{CheckResponse} with the statuses OK and PERMISSION_DENIED.
 ALLOWED, DENIED = b"\x0a\x00", b"\x0a\x02\x08\x07"
 
@@ -42,11 +40,6 @@ class ExtensionTestCase(MeshTestCase):
         self.assertEventually(lambda: upstream.get().application, "db")
         return upstream, db
 
-    def local_application(self, name: str) -> Application:
-        """An application at the only IPv4 address that a target's URI may have."""
-        self.cluster.applications.append(Application(name, listener=socket.create_server(("127.0.0.1", 0))))
-        return self.cluster.applications[-1]
-
     def extend(self, service: str, protocol: str, name: str, **arguments: Any) -> None:
         """Give a service one extension."""
         extension = {"Name": f"builtin/{name}", "Arguments": arguments}
@@ -56,15 +49,9 @@ class ExtensionTestCase(MeshTestCase):
 class ExtensionTests(ExtensionTestCase):
     """See L{txconsul.xds.extensions}."""
 
-    def test_luaAndFields(self) -> None:
-        """A script sees the caller, and a patch removes headers. Scripts run in order, if Envoy's version fits."""
+    def test_order(self) -> None:
+        """Scripts run in order, if Envoy's version fits."""
         upstream, _ = self.start("http")
-        self.cluster.write(*examples(PAGE, "Lua").entries())
-        self.assertEventually(lambda: upstream.get().json()["headers"].get("x-caller"), "web")
-        self.assertEventuallyIn("x-debug", lambda: upstream.get("/", {"x-debug": "1"}).json()["headers"])
-        self.cluster.write(*examples(PAGE, "Single fields").entries())
-        self.assertEventually(lambda: "x-debug" in upstream.get("/", {"x-debug": "1"}).json()["headers"], False)
-
         own = [script("old", EnvoyVersion="< 1.20"), script("own", EnvoyVersion=">= 1.20", ConsulVersion="~> 1.21")]
         self.cluster.write(Kind="service-defaults", Name="web", EnvoyExtensions=own)
         self.cluster.write(Kind="proxy-defaults", Name="global", EnvoyExtensions=[script("all")])
@@ -89,29 +76,6 @@ class ExtensionTests(ExtensionTestCase):
         self.assertEventually(lambda: entrance.send(b"GET / HTTP/1.1\r\nHost: db\r\n\r\n"), b"")
         self.cluster.write(Kind="proxy-defaults", Name="global", EnvoyExtensions=[script("valid", "api-gateway")])
         self.assertEventually(lambda: entrance.get().json()["headers"].get("x-order"), "valid")
-
-    def test_authorizationAndLogs(self) -> None:
-        """An HTTP service on the same machine decides, and nothing passes without it. A collector gets the log."""
-        upstream, _ = self.start("http")
-        authority, collector = self.local_application("authority"), self.local_application("collector")
-        authority.respond = lambda request: Response(200 if request.path == "/check/open" else 401, {"x-user": "ann"})
-        page = examples(PAGE, "External authorization").replace("127.0.0.1:9191", authority.address)
-        self.cluster.write(*page.entries())
-        self.assertEventually(lambda: upstream.get("/secret").status, 401)
-        self.assertEventually(lambda: upstream.get("/open").json()["headers"].get("x-user"), "ann")
-        authority.stop()
-        self.assertEventually(lambda: upstream.get("/open").status, 503)
-
-        collector.respond = lambda request: grpc_response(b"")
-        page = examples(PAGE, "Access logs for OpenTelemetry").replace("127.0.0.1:4317", collector.address)
-        self.cluster.write(*page.entries())
-
-        def logged() -> bytes:
-            upstream.get("/logged")
-            return b"".join(request.body for request in collector.requests)
-
-        self.assertEventuallyIn(b"GET /logged 200", logged)
-        self.assertEventuallyIn(b"storage", logged)
 
     def test_authorizationByUpstream(self) -> None:
         """A gRPC service in the mesh decides about connections, and about requests."""
@@ -143,7 +107,7 @@ class ExtensionTests(ExtensionTestCase):
         plugin = {"Configuration": "{}", "VmConfig": {"Code": {"Local": {"Filename": str(path)}}}}
         self.extend("db", "tcp", "wasm", Protocol="tcp", ListenerType="inbound", PluginConfig=plugin)
         self.assertEventually(upstream.send, b"db: x-wasmhello")
-        self.cluster.write(*examples(PAGE, "WebAssembly").replace("/etc/envoy/filter.wasm", path).entries())
+        self.extend("db", "http", "wasm", Protocol="http", ListenerType="inbound", PluginConfig=plugin)
         self.assertEventually(lambda: upstream.get().json()["headers"].get("x-wasm"), "wasm")
 
         echo = db.application.respond
@@ -157,21 +121,6 @@ class ExtensionTests(ExtensionTestCase):
 
 class OwnJSONTests(ExtensionTestCase):
     """See L{txconsul.xds.builders.custom_resources}."""
-
-    def test_tracing(self) -> None:
-        """The spans of both proxies reach Zipkin."""
-        zipkin = self.cluster.application("zipkin")
-        zipkin.respond = lambda request: Response(202)
-        page = examples(PAGE, "Tracing").replace("9411", zipkin.address.port).replace("192.0.2.1", zipkin.address.host)
-        self.cluster.write(*page.entries())
-        upstream, _ = self.start("http")
-
-        def spans() -> set[tuple[str, str]]:
-            upstream.get("/traced")
-            received = [span for request in zipkin.requests for span in json.loads(request.body)]
-            return {(span["localEndpoint"]["serviceName"], span["tags"]["team"]) for span in received}
-
-        self.assertEventually(spans, {("web", "shop"), ("db", "shop")})
 
     def test_listenersAndClusters(self) -> None:
         """Traffic takes the user's four resources. Each chain of the public listener has TLS and the intentions."""

@@ -137,8 +137,24 @@ class FilterTests(SynchronousTestCase):
         both = [extension("ext-authz", Config={"HttpService": {"Target": {"URI": f":{port}"}}}) for port in (1, 2)]
         resources = generated(sidecar(*both))
         clusters = [uri["cluster"] for uri in found(resources[LISTENER][PUBLIC], "server_uri")]
-        self.assertEqual([found(resources[CLUSTER][name], "port_value") for name in clusters], [[1], [2]])
+        self.assertEqual([found(resources[CLUSTER][name], "port_value") for name in clusters], [[1, 1], [2, 2]])
         self.assertNotIn("connect_timeout", resources[CLUSTER][clusters[0]])
+
+    def test_weightZero(self) -> None:
+        """An authorizer gets no checks if only splits with the weight 0 lead to it."""
+        route = {"Match": {"HTTP": {"PathPrefix": "/old"}}, "Destination": {"Service": "old"}}
+        router = {"Kind": "service-router", "Name": "db", "Routes": [route]}
+        authz = extension("ext-authz", Config={"GrpcService": {"Target": {"Service": {"Name": "db"}}}})
+        for weights, more, expected in (
+            ({"db": 0, "newer": 100}, [], "newer"),
+            ({"db": 0.01, "newer": 99.99}, [], "db"),
+            ({"old": 0, "newer": 100}, [], "newer"),
+            ({"old": 0, "newer": 100}, [router], "old"),
+        ):
+            splits = [{"Service": name, "Weight": weight} for name, weight in weights.items()]
+            chain = compiled("db", HTTP, {"Kind": "service-splitter", "Name": "db", "Splits": splits}, *more)
+            listener = generated(known(reach(chain), envoy_extensions=(authz,)))[LISTENER][PUBLIC]
+            self.assertEqual([name.partition(".")[0] for name in found(listener, "cluster_name")], [expected], weights)
 
     def test_arguments(self) -> None:
         """All arguments reach Envoy."""
@@ -238,6 +254,14 @@ class PropertyOverrideTests(SynchronousTestCase):
         patches = [patch("cluster", "/connect_timeout/seconds", 9, "outbound", "db")]
         there = generated(known(reach(chain), envoy_extensions=(extension("property-override", Patches=patches),)))
         self.assertEqual([one["connect_timeout"] for name, one in there[CLUSTER].items() if DB in name], ["9s"] * 3)
+
+    def test_headerThatMustStay(self) -> None:
+        """A patch is skipped if it removes a header for which Envoy would reject the listener."""
+        for header in ("Host", ":path", "a\nb"):
+            patches = [patch("route", "/request_headers_to_remove", ["cookie", header], "inbound")]
+            snapshot = sidecar(extension("property-override", Patches=patches))
+            self.assertEqual(generated(snapshot), generated(sidecar()))
+            self.assertIn("cannot remove the header", str(configuration(snapshot)))
 
     def test_otherFields(self) -> None:
         """Fields that the table lacks need the extra. Without it, no patch applies."""

@@ -113,7 +113,8 @@ MetadataPair: 1 metadata_namespace, 2 key, 6 regex_value_rewrite RegexMatchAndSu
 RegexMatchAndSubstitute: 1 pattern RegexMatcher, 2 substitution
 
 RouteConfiguration = envoy.config.route.v3.RouteConfiguration: 1 name, 2 virtual_hosts VirtualHost*,
-    7 validate_clusters BoolValue, 14 ignore_port_in_host_matching bool
+    5 response_headers_to_remove *, 7 validate_clusters BoolValue, 8 request_headers_to_remove *,
+    14 ignore_port_in_host_matching bool
 VirtualHost: 1 name, 2 domains *, 3 routes Route*, 7 request_headers_to_add HeaderValueOption*,
     10 response_headers_to_add HeaderValueOption*, 11 response_headers_to_remove *, 13 request_headers_to_remove *
 Route: 1 match RouteMatch, 2 route RouteAction, 9 request_headers_to_add HeaderValueOption*,

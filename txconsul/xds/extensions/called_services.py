@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from txconsul.language.duration import parse_duration
 from txconsul.records.config_entry.envoy.arguments import CalledService, Header, Target
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.endpoints import fixed_endpoint
@@ -28,6 +29,9 @@ BackoffStrategy: 1 base_interval Duration, 2 max_interval Duration
 OpenTelemetryTracer = envoy.config.trace.v3.OpenTelemetryConfig: 1 grpc_service GrpcService, 2 service_name
 """)
 
+#: The addresses that Envoy tries in turn. If it resolved the name itself, it would use only the second one.
+_LOCALHOST = ("127.0.0.1", "::1")
+
 
 class CalledServices:
     """Finds or adds the clusters for the extensions of one proxy."""
@@ -45,8 +49,7 @@ class CalledServices:
     def upstream_cluster(self, service: str) -> str:
         """The cluster of an upstream. Routers and splitters do not apply, but their targets are the only clusters."""
         for routing in self.upstreams_of(service):
-            nodes, targets = routing.chain.nodes or {}, routing.chain.targets or {}
-            ids = sorted(node.resolver.target for node in nodes.values() if node.resolver is not None)
+            targets, ids = routing.chain.targets or {}, sorted(_targets_with_traffic(routing.chain))
             name = routing.clusters[min(ids, key=lambda id: (targets[id].service != service, len(id)))]
             self._out.calls(name)
             return name
@@ -66,7 +69,8 @@ class CalledServices:
         if position := added.index((target, protocol)):
             name = f"{name}_{position + 1}"
         host, _, port = target.uri.rpartition("://")[2].rpartition(":")
-        fields = fixed_endpoint(name, address(host.strip("[]") or "localhost", parsed(int, port)))
+        hosts = _LOCALHOST if host in ("", "localhost") else (host.strip("[]"),)
+        fields = fixed_endpoint(name, *[address(one, parsed(int, port)) for one in hosts])
         fields["connect_timeout"] = optional_duration(target.timeout)  # as in Consul, Envoy's default otherwise
         add_cluster(self._out, Cluster(name=name, protocol=protocol), fields)
         self._out.calls(name)
@@ -83,6 +87,19 @@ class CalledServices:
             "timeout": optional_duration(service.target.timeout),
             "initial_metadata": header_values(service.initial_metadata),
         }
+
+
+def _targets_with_traffic(chain: CompiledDiscoveryChain) -> set[str]:
+    """Return the IDs of a chain's targets, except those to which only splits with the weight 0 lead."""
+    nodes, waiting, ids = dict(chain.nodes or {}), [chain.start_node], set()
+    while waiting:
+        if (node := nodes.pop(waiting.pop(), None)) is None:
+            continue
+        waiting += [route.next_node for route in node.routes or ()]
+        waiting += [split.next_node for split in node.splits or () if split.weight > 0]
+        if node.resolver is not None:
+            ids.add(node.resolver.target)
+    return ids
 
 
 def header_values(headers: Iterable[Header]) -> list[Message]:

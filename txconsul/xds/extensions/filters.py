@@ -2,6 +2,7 @@
 The extensions that add a filter: C{lua}, C{ext-authz} and C{wasm}.
 
 Unlike Consul's, these filters never let traffic pass when they fail, whether or not the extension is C{Required}.
+The exception is an error that a script raises; see L{txconsul.xds.extensions.required_script}.
 
 Source: Consul's documentation of these extensions; Envoy's API reference.
 """
@@ -24,6 +25,7 @@ from txconsul.xds.builders.intention_filters import start_of_filter
 from txconsul.xds.called_clusters import AUTHORIZER
 from txconsul.xds.envoy_protobuf import Message, declare, integer_field, prebuilt, typed
 from txconsul.xds.extensions.called_services import CalledServices, header_values, optional_duration
+from txconsul.xds.extensions.required_script import refusing_on_errors
 from txconsul.xds.resource_changes import (
     HTTP_MANAGER,
     INBOUND,
@@ -128,9 +130,10 @@ def _network_filter(name: str, message: str, /, **fields: object) -> Message:
     return prebuilt("Filter", envoy_filter(f"network.{name}", message, **fields))
 
 
-def lua(name: str, arguments: Lua) -> Extension:
-    """A script for requests and responses."""
-    script = _http_filter("lua", "Lua", default_source_code={"inline_string": arguments.script})
+def lua(name: str, arguments: Lua, *, is_required: bool) -> Extension:
+    """Return the extension that runs a script for requests and responses."""
+    code = refusing_on_errors(arguments.script) if is_required else arguments.script
+    script = _http_filter("lua", "Lua", default_source_code={"inline_string": code})
     return AddedFilter(name=name, direction=arguments.listener, http=script)
 
 

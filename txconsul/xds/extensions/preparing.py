@@ -110,7 +110,7 @@ def _prepare(out: Output, extension: EnvoyExtension, services: CalledServices) -
             if (script.proxy_type, script.listener) == (_API_GATEWAY, INBOUND):
                 out.missing(f"extension {name} has no effect: the listeners of an API gateway are {OUTBOUND}")
             out.calls(*clusters_named_in(script.script))
-            return lua(name, script)
+            return lua(name, script, is_required=extension.required)
         case ExtAuthz() as authorization:
             return ext_authz(name, authorization, services)
         case Wasm() as module:

@@ -33,6 +33,7 @@ from txconsul.xds.extensions.called_services import CalledServices
 from txconsul.xds.resource_changes import HTTP_MANAGER, Extension, config_of, with_config
 
 _FAILOVER_MEMBER = re.compile("^failover-target~[0-9]+~(.*?)(~to~.*)?$")
+_NOT_REMOVABLE = re.compile(r"^:|^host$|[\0\r\n]", re.IGNORECASE)
 
 
 class _Patch(Record, frozen=True):
@@ -83,8 +84,18 @@ def property_override(name: str, arguments: PropertyOverride, services: CalledSe
     """Read the arguments, and try each patch, so that either all apply or none."""
     extension = Patches(name=name, patches=tuple([_read(patch, services) for patch in arguments.patches]), api=api)
     for patch in extension.patches:
-        encode(NAMES[patch.type_url], extension.patched(patch, {}))
+        message = extension.patched(patch, {})
+        encode(NAMES[patch.type_url], message)
+        _check_removed_headers(message)
     return extension
+
+
+def _check_removed_headers(message: Message) -> None:
+    """Raise L{BadSetting} for a header for whose removal Envoy would reject the routes, or their listener."""
+    for field in ("request_headers_to_remove", "response_headers_to_remove"):
+        for header in message.get(field) or ():
+            if _NOT_REMOVABLE.search(header):
+                raise BadSetting(f"{field}: Envoy cannot remove the header {header!r:.60}")
 
 
 def _read(patch: Patch, services: CalledServices) -> _Patch:
