@@ -10,12 +10,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from txconsul.connect.called_headers import percent_warning
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.envoy.arguments import AccessLogging, CalledService, ExtAuthz
+from txconsul.records.config_entry.envoy.extensions import read_arguments
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.steps import Steps
 
@@ -112,6 +117,28 @@ def _api_gateway_without_tls(entry: APIGatewayConfigEntry) -> Iterator[str]:
         yield _PLAIN_TEXT
 
 
+def _percent_signs_in_headers(entry: ProxyConfigEntry | ServiceConfigEntry) -> Iterator[str]:
+    """Yield the warnings about the values of headers for the services that extensions call."""
+    for place, extension in enumerate(entry.envoy_extensions or ()):
+        yield ""
+        try:
+            arguments = read_arguments(extension)
+        except ValueError:  # another release may have stored it
+            continue
+        if not isinstance(arguments, AccessLogging | ExtAuthz):
+            continue
+        fields = {"InitialMetadata": (arguments.config.grpc_service or CalledService()).initial_metadata}
+        if isinstance(arguments, ExtAuthz) and arguments.config.http_service:
+            fields["HeadersToAdd"] = arguments.config.http_service.authorization_request.headers_to_add
+        for field, headers in fields.items():
+            for header in headers:
+                where = (
+                    f"EnvoyExtensions[{place}]: the value of {_quote_name(header.key)} in {field}"
+                )
+                warning = percent_warning(header.value)
+                yield warning and f"{where} {warning}"
+
+
 #: Each check with the class of the entries that it gets. A check yields warnings, and an empty text for each item of a
 #: list that may be long, since other work can run only between two of its results.
 _CHECKS: tuple[tuple[type[ConfigEntry], Callable[[Any], Iterator[str]]], ...] = (
@@ -120,4 +147,6 @@ _CHECKS: tuple[tuple[type[ConfigEntry], Callable[[Any], Iterator[str]]], ...] = 
     (ServiceIntentionsConfigEntry, _jwt_without_providers),
     (HTTPRouteConfigEntry, _matches_without_value),
     (TerminatingGatewayConfigEntry, _services_without_tls),
+    (ProxyConfigEntry, _percent_signs_in_headers),
+    (ServiceConfigEntry, _percent_signs_in_headers),
 )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from txconsul.connect.called_headers import header_format
 from txconsul.language.duration import parse_duration
 from txconsul.records.config_entry.envoy.arguments import CalledService, Header, Target
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
@@ -104,7 +105,7 @@ def _targets_with_traffic(chain: CompiledDiscoveryChain) -> set[str]:
 
 def header_values(headers: Iterable[Header]) -> list[Message]:
     """Envoy's C{HeaderValue}s."""
-    return [{"key": header.key, "value": header.value} for header in headers]
+    return [{"key": header.key, "value": header_format(header.value)} for header in headers]
 
 
 def optional_duration(value: object) -> str | None:
