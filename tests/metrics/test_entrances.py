@@ -9,7 +9,7 @@ from txconsul import errors
 from txconsul.methods.mesh.ca import SigningTooOften
 from txconsul.metrics.entrances import Entrances, cause_of
 from txconsul.net.connection_limit import ClientRefusals
-from txconsul.records.operator.entrances import CONNECTIONS, FAULT, HTTP, LIMIT, NO_ROUTE, OWN_TOKEN, RECURSORS
+from txconsul.records.operator.entrances import CONNECTIONS, FAULT, HTTP, LIMIT, NO_ROUTE, OWN_TOKEN, PROXIES, RECURSORS
 
 
 class CauseTests(SynchronousTestCase):
@@ -100,6 +100,13 @@ class LastingTests(SynchronousTestCase):
             self.assertEqual(self.send(3, 0, 0), expected)
         entrance.forget("web")
         self.assertEqual(self.send(0, 0, 0), [])
+
+    def test_differentProxies(self):
+        """A failure of proxies has each different error once."""
+        for proxy, error in (("a", "one"), ("b", "two"), ("c", "two")):
+            self.entrances[PROXIES].keeps_failing(proxy, NO_ROUTE, f"proxy {proxy}: {error}")
+        self.send(6, 0, 0)
+        self.assertEqual([one.error for one in self.entrances.failures()], ["proxy a: one; proxy c: two"])
 
     def test_addressWithManyConnections(self):
         """It is a noisy client if it holds many, and others are accepted."""

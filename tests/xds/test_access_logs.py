@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.chains import HTTP, compiled
+from tests.xds import test_extensions
 from tests.xds.reading import pieces
 from tests.xds.snapshots import configuration, found, generated, known, reach
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.errors import InvalidRequest
-from txconsul.records.catalog.services import AccessLogsConfig
+from txconsul.records.catalog.services import AccessLogsConfig, EnvoyExtension
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
-from txconsul.xds.access_logs import without_access_logs
+from txconsul.xds.access_logs import LogSearch
 from txconsul.xds.delta import Deltas, read_request
 from txconsul.xds.envoy_protobuf import LISTENER, encode_message
 from txconsul.xds.kinds.sidecar import Sidecar
@@ -55,6 +57,29 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual(configuration(sidecar(text_format=text)).problems, [])
 
 
+def otel(name: str, required: bool = False, **config: Any) -> EnvoyExtension:
+    """Return a log for OpenTelemetry."""
+    config = {"GrpcService": test_extensions.LOCAL, "LogName": name, **config}
+    return test_extensions.extension("otel-access-logging", required, Config=config)
+
+
+class OpenTelemetryTests(SynchronousTestCase):
+    """The resources with logs for OpenTelemetry."""
+
+    def test_numbers(self) -> None:
+        """Numbers and booleans become text, except among the attributes of the resource."""
+        log = otel("a", Body=0, Attributes={"a": 1.0, "b": True, "c": 1.5}, ResourceAttributes={"d": 2})
+        listeners = generated(test_extensions.sidecar(log))[LISTENER]
+        self.assertEqual(sorted(found(found(listeners, "access_log"), "string_value")), ["0", "1", "1.5", "true"])
+        self.assertEqual([*map(int, found(listeners, "int_value"))], [2])
+
+    def test_skipped(self) -> None:
+        """A log that cannot be applied counts as skipped, but not one for another version."""
+        log = otel("a", GrpcService={"Target": {"Service": {"Name": "absent"}}})
+        self.assertEqual(configuration(test_extensions.sidecar(log)).skipped, [log.name])
+        self.assertEqual(configuration(test_extensions.sidecar(replace(log, consul_version="< 1"))).skipped, [])
+
+
 class RejectionTests(SynchronousTestCase):
     """Envoy rejects listeners."""
 
@@ -84,8 +109,10 @@ class RejectionTests(SynchronousTestCase):
     def test_replacement(self) -> None:
         """It equals the listener of a proxy without logs."""
         plain, logging = (configuration(sidecar(enabled)).resources[LISTENER] for enabled in (False, True))
-        self.assertEqual({name: without_access_logs(one) for name, one in logging.items()}, plain)
-        self.assertEqual([*map(without_access_logs, plain.values())], [None, None])
+        for name, listener in logging.items():
+            search = LogSearch(listener)
+            self.assertEqual((search.try_next(), search.resource), (True, plain[name]))
+            self.assertFalse(LogSearch(plain[name]).try_next())
 
     def test_logs(self) -> None:
         """All listeners arrive without logs. These are tried again only when they change."""
@@ -102,3 +129,25 @@ class RejectionTests(SynchronousTestCase):
         self.assertEqual(([*self.has], len(found(self.has, "access_log"))), (["db:127.0.0.1:9000"], 2))
         self.update(sidecar(type="stderr"), "nothing")
         self.assertEqual(len(found(self.has, "access_log")), 4)
+
+    def test_optionalLogs(self) -> None:
+        """Only the rejected logs of extensions are left out, and these are named until they are corrected."""
+        logs = otel("a", Body="%"), otel("b"), otel("c", Body="%"), otel("d", True)
+        self.update(test_extensions.sidecar(*logs, access_logs=AccessLogsConfig(enabled=True)), "body")
+        self.assertEqual(found(self.has, "log_name"), ["b", "d"])
+        self.assertIn("Consul Listener Log", found(self.has[test_extensions.PUBLIC], "name"))
+        self.assertEqual([problem.split('"')[1] for problem in self.deltas.rejected_values()], ["a", "c"])
+        self.update(test_extensions.sidecar(otel("a")), "body")
+        self.assertEqual(self.deltas.rejected_values(), [])
+
+    def test_requiredLog(self) -> None:
+        """A rejected log closes the listener as soon as it is required, also beside an equal optional one."""
+        self.update(test_extensions.sidecar(otel("a", Body="%")), "body")
+        self.assertIn(test_extensions.PUBLIC, self.has)
+        self.update(test_extensions.sidecar(otel("a", Body="%"), otel("a", True, Body="%")), "body")
+        self.assertNotIn(test_extensions.PUBLIC, self.has)
+
+    def test_harmlessLog(self) -> None:
+        """A log is not named if the listener is rejected for another cause."""
+        self.update(test_extensions.sidecar(otel("a")), "rules")
+        self.assertEqual(self.deltas.rejected_values(), [])

@@ -165,7 +165,8 @@ class FilterTests(SynchronousTestCase):
         authz = {"HttpService": http, "StatusOnError": 417, "WithRequestBody": body, "MetadataContextNamespaces": ["n"]}
         grpc = {"Target": {"Service": {"Name": "db"}}, "Authority": "logs", "InitialMetadata": headers}
         retries = {"NumRetries": 3, "RetryBackOff": {"BaseInterval": "2s"}}
-        log = {"GrpcService": grpc, "BufferFlushInterval": 10**8, "RetryPolicy": retries, "Attributes": {"a": 1.5}}
+        log = {"GrpcService": grpc, "BufferFlushInterval": 10**8, "RetryPolicy": retries}
+        log["ResourceAttributes"] = {"a": 1.5}
         remote = {"HttpURI": {"Service": {"Name": "db"}, "URI": "http://db/m"}, "SHA256": "00", "RetryPolicy": retries}
         machine = {"VmID": "vm", "Code": {"Remote": remote}, "EnvironmentVariables": {"KeyValues": {"A": "b"}}}
         capabilities = {"AllowedCapabilities": {"proxy_log": {}}}

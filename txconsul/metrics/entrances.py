@@ -14,12 +14,23 @@ from typing import NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from txconsul.errors import ForbiddenAddress, PermissionDenied, RetryLater, TooManyRequests, TxconsulError
-from txconsul.records.operator.entrances import ENTRANCES, FAULT, LIMIT, OWN_TOKEN, RECURSORS, SETTING, EntranceFailure
+from txconsul.records.operator.entrances import (
+    ENTRANCES,
+    FAULT,
+    LIMIT,
+    OWN_TOKEN,
+    PROXIES,
+    RECURSORS,
+    SETTING,
+    EntranceFailure,
+)
 
 T = TypeVar("T")
 
 #: Failures last if they go on for so many seconds, in at least so many different seconds.
 LASTING_SECONDS, SECONDS_MIN = 5.0, 3
+#: The most different errors of proxies in one failure.
+_PROXY_ERRORS_MAX = 8
 #: They have ended after so many seconds without one. If requests succeed, the second time may be enough.
 GAP_SECONDS, RECOVERED_SECONDS = 10.0, 2.0
 #: If no request succeeds between them, failures may be so many seconds apart.
@@ -178,7 +189,14 @@ class Entrance:
                 by_cause.setdefault(cause, []).append((since, error))
         for cause, same in by_cause.items():
             found = replace(own, cause=cause, failures=len(same), requests=max(self.requests, len(same)))
-            yield replace(found, age=int(now - min(same)[0]), error=same[-1][1])
+            error = _different_errors([text for _, text in same]) if self._name == PROXIES else same[-1][1]
+            yield replace(found, age=int(now - min(same)[0]), error=error)
+
+
+def _different_errors(errors: list[str]) -> str:
+    """Join the last errors of proxies, each of the form C{proxy ID: text}. One proxy stands for all with its text."""
+    by_text = {error.partition(": ")[2]: error for error in errors}
+    return "; ".join([*by_text.values()][-_PROXY_ERRORS_MAX:])
 
 
 class Entrances:

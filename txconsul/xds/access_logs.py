@@ -2,7 +2,7 @@
 Access logs: a line for each request or TCP connection, and for each connection that no filter chain accepts.
 
 Only Envoy knows whether it can open a file, and which variables it has. It rejects a listener with a log that it cannot
-write, so L{without_access_logs} makes a replacement.
+write, so L{LogSearch} makes a replacement.
 
 Source: Consul's documentation of access logs; Envoy's API reference.
 """
@@ -10,6 +10,7 @@ Source: Consul's documentation of access logs; Envoy's API reference.
 from __future__ import annotations
 
 import json
+from itertools import chain, combinations, islice
 
 from msgspec.structs import replace
 
@@ -25,7 +26,7 @@ from txconsul.xds.envoy_protobuf import (
     split_fields,
     typed,
 )
-from txconsul.xds.resource import Resource, resource_content
+from txconsul.xds.resource import OptionalLog, Resource, resource_content
 
 declare("""
 Listener: 22 access_log AccessLog*
@@ -49,6 +50,8 @@ _ENCODED_NAMES = tuple([delimited(1, name.encode()) for name in (_FILTER_LOG, _L
 #: The numbers of the fields from a listener to the settings of its filters: C{filter_chains} or
 #: C{default_filter_chain}, C{filters}, C{typed_config}, C{value}.
 _PATH_TO_FILTERS = ((3, 25), (3,), (4,), (2,))
+#: After so many attempts, all optional logs are left out. Five logs have that many smaller combinations.
+_ATTEMPTS_MAX = 30
 
 
 def usable_access_logs(logs: AccessLogsConfig) -> tuple[AccessLogsConfig | None, str]:
@@ -82,25 +85,51 @@ def _access_log(logs: AccessLogsConfig, name: str) -> Prebuilt:
     return prebuilt("AccessLog", {"name": name, "filter": only, "typed_config": config})
 
 
-def without_access_logs(listener: Resource) -> Resource | None:
+class LogSearch:
     """
-    The same listener without these logs; None if it has none. This works on its bytes, so that no listener has to be
-    built twice or kept as a message.
+    Finds the fewest logs without which Envoy accepts a listener. Those of C{AccessLogs} count as one.
+
+    Envoy keeps its earlier listener during the attempts, and the first that it accepts is the last.
+
+    @ivar original: the listener with all its logs.
+    @ivar resource: the listener of the present attempt.
+    @ivar is_accepted: whether Envoy has accepted that.
     """
-    if not any(name in listener.data for name in _ENCODED_NAMES):
-        return None
-    content = resource_content(listener)
-    remaining = _remove_logs(content, _PATH_TO_FILTERS)
-    if remaining == content:
-        return None
-    return listener.with_content(remaining)
+
+    def __init__(self, original: Resource) -> None:
+        self.original = self.resource = original
+        self.is_accepted = False
+        self._left_out: tuple[OptionalLog | None, ...] = ()
+        has_own = any(name in original.data for name in _ENCODED_NAMES)
+        logs = (*original.optional_logs, *([None] if has_own else []))  # None stands for those of AccessLogs
+        some = chain.from_iterable(combinations(logs, count) for count in range(1, len(logs)))
+        self._attempts = chain(islice(some, _ATTEMPTS_MAX), [logs] if logs else [])
+
+    def try_next(self) -> bool:
+        """
+        Leave out other logs; return False if nothing is left to try. This works on the listener's bytes, so that none
+        has to be built twice or kept as a message.
+        """
+        content = resource_content(self.original)
+        for logs in self._attempts:
+            starts = tuple(start for log in logs for start in (_ENCODED_NAMES if log is None else [log.data]))
+            remaining = _remove_logs(content, _PATH_TO_FILTERS, starts)
+            if remaining != content:
+                self.resource, self.is_accepted, self._left_out = self.original.with_content(remaining), False, logs
+                return True
+        return False
+
+    def problems(self) -> list[str]:
+        """Return a sentence for each log of an extension that is left out, once Envoy has accepted the rest."""
+        logs = filter(None, self._left_out if self.is_accepted else ())
+        return [f"Envoy rejects {log.title}, so that log is left out" for log in logs]
 
 
-def _remove_logs(message: bytes, path: tuple[tuple[int, ...], ...]) -> bytes:
+def _remove_logs(message: bytes, path: tuple[tuple[int, ...], ...], starts: tuple[bytes, ...]) -> bytes:
     kept = []
     for number, value, field in split_fields(message):
         if path and number in path[0]:
-            kept.append(delimited(number, _remove_logs(value, path[1:])))
-        elif not value.startswith(_ENCODED_NAMES):
+            kept.append(delimited(number, _remove_logs(value, path[1:], starts)))
+        elif not value.startswith(starts):
             kept.append(field)
     return b"".join(kept)

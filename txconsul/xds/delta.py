@@ -24,7 +24,7 @@ The rules for HTTP are resources of their own (see L{txconsul.xds.builders.inten
 Without them a filter chain denies all requests, so rejected rules are removed. No other rules are ever removed: Envoy
 unsubscribes from them when their last filter chain has drained.
 
-A rejected listener with access logs is first sent without them, since their file or format may be the cause. JWT
+A rejected listener is first sent without optional access logs, since their file or format may be the cause. JWT
 providers and headers that Envoy rejects are replaced: see L{txconsul.xds.rejected_values}.
 
 Source: Envoy's "xDS REST and gRPC protocol", incremental xDS.
@@ -38,7 +38,7 @@ from typing import Any
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.protobuf import declare_messages, parse_message
 from txconsul.errors import BadRequest
-from txconsul.xds.access_logs import without_access_logs
+from txconsul.xds.access_logs import LogSearch
 from txconsul.xds.admin_address import METADATA_KEY
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, encode_message
 from txconsul.xds.rejected_values import ValueSearch, has_replaceable_values
@@ -195,8 +195,8 @@ class Deltas:
         self._nonce = 0
         #: The names of the endpoints that the latest response with clusters needs.
         self._warming: list[str] = []
-        #: Listeners without access logs, by the versions that Envoy has rejected.
-        self._replacements: dict[str, Resource] = {}
+        #: The rejected listeners that are sent without some access logs, by name.
+        self._replacements: dict[str, LogSearch] = {}
         #: By type and name: the searches for rejected values, and the last accepted resources with such values.
         self._searches: dict[tuple[str, str], ValueSearch] = {}
         self._accepted: dict[tuple[str, str], bytes] = {}
@@ -210,14 +210,12 @@ class Deltas:
         @return: whether they differ from the previous ones.
         """
         if self._replacements:
-            listeners, earlier = resources.get(LISTENER, {}), self._replacements
+            listeners = resources.get(LISTENER, {})
             self._replacements = {
-                one.version: earlier[one.version] for one in listeners.values() if one.version in earlier
+                name: logs for name, logs in self._replacements.items() if listeners.get(name) == logs.original
             }
-            resources = {
-                **resources,
-                LISTENER: {name: earlier.get(one.version, one) for name, one in listeners.items()},
-            }
+            replaced = {name: logs.resource for name, logs in self._replacements.items()}
+            resources = {**resources, LISTENER: {**listeners, **replaced}}
         if self._awaits_ack(CLUSTER):  # without its endpoints, a cluster would replace a working one and be empty
             endpoints = self._there.get(ENDPOINT, {})
             kept = {name: endpoints[name] for name in self._warming if name in endpoints}
@@ -315,8 +313,9 @@ class Deltas:
         return bool(self._closed) or any(kind.unaccepted for kind in self._kinds.values())
 
     def rejected_values(self) -> list[str]:
-        """Return a sentence for each value that is replaced because Envoy rejects it."""
-        return [problem for search in self._searches.values() for problem in search.problems()]
+        """Return a sentence for each value or log that is replaced or left out because Envoy rejects it."""
+        searches: list[ValueSearch | LogSearch] = [*self._searches.values(), *self._replacements.values()]
+        return [problem for search in searches for problem in search.problems()]
 
     def _on_acceptance(self, url: str, kind: _Kind) -> None:
         """Note that Envoy has accepted the latest response."""
@@ -325,6 +324,8 @@ class Deltas:
             name = resource.name
             if url in _GUARDS:
                 self._closed.discard(name)
+            if url == LISTENER and name in self._replacements:
+                self._replacements[name].is_accepted = True
             if has_replaceable_values(resource):
                 self._accepted[url, name] = resource.data
             if (url, name) in self._searches and self._there[url][name].version == resource.version:
@@ -383,13 +384,12 @@ class Deltas:
             self._searches[url, name] = search
 
     def _replace_listener(self, rejected: Resource) -> bool:
-        """Use a listener without its access logs, until it changes. Return False if it has none."""
-        replacement = without_access_logs(rejected)
-        if replacement is None:  # if this was a replacement, the logs were not the cause
-            self._replacements = {version: one for version, one in self._replacements.items() if one is not rejected}
+        """Use a listener without some access logs, until it changes. Return False if nothing is left to try."""
+        logs = self._replacements.pop(rejected.name, None) or LogSearch(rejected)
+        if not logs.try_next():  # the logs were not the cause
             return False
-        self._replacements[rejected.version] = replacement
-        self._there[LISTENER] = {**self._there[LISTENER], rejected.name: replacement}
+        self._replacements[rejected.name] = logs
+        self._there[LISTENER] = {**self._there[LISTENER], rejected.name: logs.resource}
         self._kinds[LISTENER].retries.append([rejected.name])
         return True
 

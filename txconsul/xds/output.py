@@ -30,7 +30,7 @@ SharedParts = WeakValueDictionary[tuple[_Key, int], "Output"]
 #: How many parts with one key and different arguments are shared.
 _VARIANTS_MAX = 4
 _CLOSED, _MISSING, _PROBLEM, _UNREACHABLE = "closed", "missing", "problem", "unreachable"
-_DENIED, _CALLED = "denied", "called"
+_DENIED, _CALLED, _SKIPPED = "denied", "called", "skipped"
 _INVALID = "invalid value: "
 
 
@@ -45,6 +45,7 @@ class ProxyResources(NamedTuple):
     @ivar unreachable: the upstreams that need a part of the mesh which does not exist.
     @ivar denied: the services that deny requests because a JWT provider cannot be used.
     @ivar called: the names of the clusters that filters call.
+    @ivar skipped: the names of the extensions that cannot be applied, and without which the proxy runs.
     """
 
     resources: Resources
@@ -55,6 +56,7 @@ class ProxyResources(NamedTuple):
     unreachable: list[str]
     denied: list[str]
     called: list[str]
+    skipped: list[str]
 
 
 class Output:
@@ -98,6 +100,8 @@ class Output:
                 resource = encode_resource(type_url, changed, authorizes=authorizes)
                 if type_url == LISTENER and changed is not message and extensions and extensions.restrict_outbound:
                     resource = resource._replace(is_restricted=True)
+                if type_url == LISTENER and extensions:
+                    resource = resource._replace(optional_logs=extensions.optional_logs(resource.data))
                 if healthy_behind is not None:
                     resource = resource._replace(healthy_behind=healthy_behind)
                 self._resources.append(resource)
@@ -123,6 +127,11 @@ class Output:
     def missing(self, setting: str) -> None:
         """Log that a setting has no effect."""
         self._notes.append((_MISSING, setting))
+
+    def skipped(self, extension: str, why: str) -> None:
+        """Log that an extension cannot be applied. The doctor gets only its name, since C{why} may quote settings."""
+        self.missing(f"extension {extension} is skipped: {why}")
+        self._notes.append((_SKIPPED, extension))
 
     def problem(self, text: str) -> None:
         """Log an invalid value, and what is left out because of it."""
@@ -188,7 +197,7 @@ class Output:
         for resource in self._resources:
             resources[resource.type_url][resource.name] = resource
         notes: dict[str, list[str]] = {
-            kind: [] for kind in (_CLOSED, _MISSING, _PROBLEM, _UNREACHABLE, _DENIED, _CALLED)
+            kind: [] for kind in (_CLOSED, _MISSING, _PROBLEM, _UNREACHABLE, _DENIED, _CALLED, _SKIPPED)
         }
         for kind, text in dict.fromkeys(self._notes):
             notes[kind].append(text)
@@ -201,6 +210,7 @@ class Output:
             notes[_UNREACHABLE],
             notes[_DENIED],
             notes[_CALLED],
+            notes[_SKIPPED],
         )
 
     # ---- reuse ----

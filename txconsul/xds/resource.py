@@ -23,6 +23,18 @@ from txconsul.xds.errors import BadSetting
 _RESOURCES_FIELD = 2
 
 
+class OptionalLog(NamedTuple):
+    """
+    An access log of an extension, without which a listener may run.
+
+    @ivar title: its name for the doctor.
+    @ivar data: the encoded C{AccessLog}.
+    """
+
+    title: str
+    data: bytes
+
+
 class Resource(NamedTuple):
     """
     An encoded resource.
@@ -35,6 +47,7 @@ class Resource(NamedTuple):
     @ivar is_restricted: whether it is a listener whose traffic an extension can refuse.
     @ivar healthy_behind: the healthy instances behind a cluster's gateways; see L{txconsul.xds.connection_renewal}.
     @ivar address: a listener's host and port, with which its generated name ends.
+    @ivar optional_logs: those in a listener.
     """
 
     type_url: str
@@ -47,6 +60,7 @@ class Resource(NamedTuple):
     is_restricted: bool = False
     healthy_behind: frozenset[str] | None = None
     address: str = ""
+    optional_logs: tuple[OptionalLog, ...] = ()
 
     def with_content(self, content: bytes) -> Resource:
         """Return the same resource with another encoded message."""

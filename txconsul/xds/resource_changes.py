@@ -12,6 +12,7 @@ from collections.abc import Callable
 from txconsul.records.base import Record
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, SECRET, URLS, Message
 from txconsul.xds.errors import BadSetting
+from txconsul.xds.resource import OptionalLog
 
 INBOUND, OUTBOUND = "inbound", "outbound"
 HTTP_MANAGER, TCP_PROXY = URLS["HttpConnectionManager"], URLS["TcpProxy"]
@@ -37,6 +38,10 @@ class Extension(Record, frozen=True):
     def restricts(self, direction: str) -> bool:
         """Return whether it adds a filter that can refuse traffic in a direction."""
         return False
+
+    def access_log(self) -> tuple[OptionalLog, bool] | None:
+        """Return the access log that it adds, and whether that is required."""
+        return None
 
     def change_resource(self, type_url: str, direction: str, message: Message) -> Message:
         """Return the changed resource."""
@@ -77,6 +82,12 @@ class Extensions(Record, frozen=True):
     def restrict_outbound(self) -> bool:
         """Whether any of them can refuse outbound traffic."""
         return any(extension.restricts(OUTBOUND) for extension in self.ordered)
+
+    def optional_logs(self, listener: bytes) -> tuple[OptionalLog, ...]:
+        """Return the logs in an encoded listener that no required extension has added."""
+        added = [found for extension in self.ordered if (found := extension.access_log())]
+        required = {log.data for log, is_required in added if is_required}
+        return (*dict.fromkeys(log for log, _ in added if log.data not in required and log.data in listener),)
 
     def apply(self, log: ProblemLog, type_url: str, message: Message, authorizes: bool) -> Message | None:
         """Return the changed resource; None for a listener that stays closed."""

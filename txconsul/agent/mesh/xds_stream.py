@@ -111,6 +111,7 @@ class XDSStream:
         #: The cause and the error, if the last update has left the proxy unable to serve.
         self._failure: tuple[str, str] | None = None
         self._denied: list[str] = []
+        self._skipped: list[str] = []
         self._registered = context.registered
         #: Whether this stream runs the queries in the place of L{RegisteredProxies}.
         self._has_taken_over = False
@@ -221,6 +222,7 @@ class XDSStream:
         is_changed = self._configured(self._for_open_connections(config))
         self._log_problems(config)
         self._failure, self._denied = _failure_in(config), config.denied
+        self._skipped = [f"the extension {name} is skipped" for name in config.skipped]
         self.update_entrance()
         return is_changed
 
@@ -339,7 +341,7 @@ class XDSStream:
         self._logged_values = {*values}
         rejected = (FAULT, "Envoy has rejected a part of its configuration") if self._envoy.has_rejected() else None
         failure = self._failure or rejected
-        if named := [*self._denied, *values]:
+        if named := [*self._denied, *values, *self._skipped]:
             failure = FAULT, "; ".join([failure[1], *named] if failure else named)[:_REPORTED_CHARACTERS_MAX]
         if self._is_stopped or failure is None:
             self._entrance.forget(self)

@@ -19,6 +19,7 @@ from txconsul.records.base import Record
 #:   - proxies: a connected Envoy rejects its configuration, has a closed listener, or lacks the mesh gateways for an
 #:     upstream. Or an upstream with a local port is in an unknown datacenter, or has no instance in the mesh although
 #:     its service is healthy. Missing mesh gateways also count for a registered sidecar whose Envoy has not started.
+#:     A skipped extension counts too, unless a constraint on a version is the reason.
 #:   - checks: the program of a script check cannot be started. Its service is critical then, however healthy it is.
 #:
 #: A caller's own mistake never counts. A missing leader, server or datacenter has a finding of its own.

@@ -6,13 +6,16 @@ Source: Consul's documentation of the extension; Envoy's API reference.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 
+from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.envoy.arguments import AccessLogging, LogRetries
 from txconsul.xds.called_clusters import ACCESS_LOG
-from txconsul.xds.envoy_protobuf import INTEGERS, Message, declare, prebuilt, typed
+from txconsul.xds.envoy_protobuf import INTEGERS, Message, Prebuilt, declare, prebuilt, typed
 from txconsul.xds.errors import BadSetting, parsed
 from txconsul.xds.extensions.called_services import CalledServices, optional_duration
+from txconsul.xds.resource import OptionalLog
 from txconsul.xds.resource_changes import HTTP_MANAGER, INBOUND, TCP_PROXY, Extension, config_of, with_config
 
 declare("""
@@ -26,12 +29,21 @@ OtelPair: 1 key, 2 value OtelValue
 OtelValue: 1 string_value, 2 bool_value bool, 3 int_value int64, 4 double_value double
 """)
 
+#: The most characters of a log's name in a finding of the doctor.
+_NAME_CHARACTERS_MAX = 64
+
 
 class AddedAccessLog(Extension, frozen=True):
     """Adds an access log to the chains of one direction."""
 
     direction: str
-    log: Message
+    log: Prebuilt
+    log_name: str
+    is_required: bool
+
+    def access_log(self) -> tuple[OptionalLog, bool]:
+        title = f"the log {quote(self.log_name[:_NAME_CHARACTERS_MAX])} of the extension {self.name}"
+        return OptionalLog(title, self.log.data), self.is_required
 
     def change_chain(self, direction: str, chain: Message) -> Message | None:
         if direction != self.direction:
@@ -40,7 +52,9 @@ class AddedAccessLog(Extension, frozen=True):
         return config and with_config(chain, {**config, "access_log": [*(config.get("access_log") or ()), self.log]})
 
 
-def otel_access_logging(name: str, arguments: AccessLogging, services: CalledServices) -> Extension:
+def otel_access_logging(
+    name: str, arguments: AccessLogging, services: CalledServices, *, is_required: bool
+) -> Extension:
     """Read the arguments."""
     config, direction = arguments.config, arguments.listener_type or INBOUND
     assert config.grpc_service is not None
@@ -56,12 +70,14 @@ def otel_access_logging(name: str, arguments: AccessLogging, services: CalledSer
     log = typed(
         "OtelAccessLog",
         common_config=common,
-        body=_value(config.body),
-        attributes=_pairs(config.attributes or {}),
+        body=None if config.body is None else _value(_as_text(config.body)),
+        attributes=_pairs({key: _as_text(value) for key, value in (config.attributes or {}).items()}),
         resource_attributes=_pairs(config.resource_attributes or {}),
     )
     message = prebuilt("AccessLog", {"name": "envoy.access_loggers.open_telemetry", "typed_config": log})
-    return AddedAccessLog(name=name, direction=direction, log=message)
+    return AddedAccessLog(
+        name=name, direction=direction, log=message, log_name=config.log_name or direction, is_required=is_required
+    )
 
 
 def _retry_policy(policy: LogRetries) -> Message:
@@ -75,6 +91,15 @@ def _retry_policy(policy: LogRetries) -> Message:
 
 def _pairs(values: Mapping[str, object]) -> Message:
     return {"values": [{"key": key, "value": _value(values[key])} for key in sorted(values)]}
+
+
+def _as_text(value: object) -> object:
+    """Return a number, a boolean or null as text, since Envoy accepts nothing else in the body and the attributes."""
+    if isinstance(value, float) and value.is_integer():
+        value = int(value)
+    if isinstance(value, bool | int | float):
+        return json.dumps(value)
+    return "" if value is None else value
 
 
 def _value(value: object) -> Message | None:

@@ -89,7 +89,7 @@ def _prepare_all(
                 directions = (str(chosen),) if is_known else (INBOUND, OUTBOUND)
                 prepared.append(FailedExtension(name=extension.name, directions=directions, why=why))
             else:
-                out.missing(f"extension {extension.name} is skipped: {why}")
+                out.skipped(extension.name, why)
     return tuple(prepared)
 
 
@@ -116,7 +116,7 @@ def _prepare(out: Output, extension: EnvoyExtension, services: CalledServices) -
         case Wasm() as module:
             return wasm(name, module, services)
         case AccessLogging() as logging:
-            return otel_access_logging(name, logging, services)
+            return otel_access_logging(name, logging, services, is_required=extension.required)
         case PropertyOverride() as override:
             return property_override(name, override, services, out.options.envoy_api)
     raise CannotApply("it is not supported")
