@@ -93,7 +93,7 @@ class ErrorTests(SynchronousTestCase):
 
     def test_faultInExtension(self):
         """An extension has a handler of its own for errors, which also knows a fault."""
-        self.patch(preparing, "lua", lambda name, script: int("ours"))
+        self.patch(preparing, "lua", lambda name, script, **keywords: int("ours"))
         self.assertIn("ours", str(self.assertRaises(ValueError, configuration, extension("lua", LUA))))
 
     def test_oneError(self):
