@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.chains import HTTP, compiled
-from tests.xds import test_extensions
 from tests.xds.reading import pieces
 from tests.xds.snapshots import configuration, found, generated, known, reach
 from txconsul.connect.envoy_validation import validate_entry
@@ -19,6 +18,8 @@ from txconsul.xds.access_logs import LogSearch
 from txconsul.xds.delta import Deltas, read_request
 from txconsul.xds.envoy_protobuf import LISTENER, encode_message
 from txconsul.xds.kinds.sidecar import Sidecar
+
+PUBLIC = "public_listener:0.0.0.0:20000"
 
 
 def sidecar(enabled: bool = True, **logs: Any) -> Sidecar:
@@ -59,8 +60,13 @@ class SettingsTests(SynchronousTestCase):
 
 def otel(name: str, required: bool = False, **config: Any) -> EnvoyExtension:
     """Return a log for OpenTelemetry."""
-    config = {"GrpcService": test_extensions.LOCAL, "LogName": name, **config}
-    return test_extensions.extension("otel-access-logging", required, Config=config)
+    config = {"GrpcService": {"Target": {"URI": "127.0.0.1:4317"}}, "LogName": name, **config}
+    return EnvoyExtension(name="builtin/otel-access-logging", required=required, arguments={"Config": config})
+
+
+def extended(*extensions: EnvoyExtension, **proxy: Any) -> Sidecar:
+    """Return the sidecar of an HTTP service with these extensions."""
+    return known(envoy_extensions=extensions, config={"protocol": "http"}, **proxy)
 
 
 class OpenTelemetryTests(SynchronousTestCase):
@@ -69,15 +75,15 @@ class OpenTelemetryTests(SynchronousTestCase):
     def test_numbers(self) -> None:
         """Numbers and booleans become text, except among the attributes of the resource."""
         log = otel("a", Body=0, Attributes={"a": 1.0, "b": True, "c": 1.5}, ResourceAttributes={"d": 2})
-        listeners = generated(test_extensions.sidecar(log))[LISTENER]
+        listeners = generated(extended(log))[LISTENER]
         self.assertEqual(sorted(found(found(listeners, "access_log"), "string_value")), ["0", "1", "1.5", "true"])
         self.assertEqual([*map(int, found(listeners, "int_value"))], [2])
 
     def test_skipped(self) -> None:
         """A log that cannot be applied counts as skipped, but not one for another version."""
         log = otel("a", GrpcService={"Target": {"Service": {"Name": "absent"}}})
-        self.assertEqual(configuration(test_extensions.sidecar(log)).skipped, [log.name])
-        self.assertEqual(configuration(test_extensions.sidecar(replace(log, consul_version="< 1"))).skipped, [])
+        self.assertEqual(configuration(extended(log)).skipped, [log.name])
+        self.assertEqual(configuration(extended(replace(log, consul_version="< 1"))).skipped, [])
 
 
 class RejectionTests(SynchronousTestCase):
@@ -133,21 +139,21 @@ class RejectionTests(SynchronousTestCase):
     def test_optionalLogs(self) -> None:
         """Only the rejected logs of extensions are left out, and these are named until they are corrected."""
         logs = otel("a", Body="%"), otel("b"), otel("c", Body="%"), otel("d", True)
-        self.update(test_extensions.sidecar(*logs, access_logs=AccessLogsConfig(enabled=True)), "body")
+        self.update(extended(*logs, access_logs=AccessLogsConfig(enabled=True)), "body")
         self.assertEqual(found(self.has, "log_name"), ["b", "d"])
-        self.assertIn("Consul Listener Log", found(self.has[test_extensions.PUBLIC], "name"))
+        self.assertIn("Consul Listener Log", found(self.has[PUBLIC], "name"))
         self.assertEqual([problem.split('"')[1] for problem in self.deltas.rejected_values()], ["a", "c"])
-        self.update(test_extensions.sidecar(otel("a")), "body")
+        self.update(extended(otel("a")), "body")
         self.assertEqual(self.deltas.rejected_values(), [])
 
     def test_requiredLog(self) -> None:
         """A rejected log closes the listener as soon as it is required, also beside an equal optional one."""
-        self.update(test_extensions.sidecar(otel("a", Body="%")), "body")
-        self.assertIn(test_extensions.PUBLIC, self.has)
-        self.update(test_extensions.sidecar(otel("a", Body="%"), otel("a", True, Body="%")), "body")
-        self.assertNotIn(test_extensions.PUBLIC, self.has)
+        self.update(extended(otel("a", Body="%")), "body")
+        self.assertIn(PUBLIC, self.has)
+        self.update(extended(otel("a", Body="%"), otel("a", True, Body="%")), "body")
+        self.assertNotIn(PUBLIC, self.has)
 
     def test_harmlessLog(self) -> None:
         """A log is not named if the listener is rejected for another cause."""
-        self.update(test_extensions.sidecar(otel("a")), "rules")
+        self.update(extended(otel("a")), "rules")
         self.assertEqual(self.deltas.rejected_values(), [])

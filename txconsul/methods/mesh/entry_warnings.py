@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from txconsul.connect.called_headers import percent_warning
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.envoy.arguments import AccessLogging, CalledService, ExtAuthz
+from txconsul.records.config_entry.envoy.called_headers import percent_warning
 from txconsul.records.config_entry.envoy.extensions import read_arguments
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
@@ -132,9 +132,7 @@ def _percent_signs_in_headers(entry: ProxyConfigEntry | ServiceConfigEntry) -> I
             fields["HeadersToAdd"] = arguments.config.http_service.authorization_request.headers_to_add
         for field, headers in fields.items():
             for header in headers:
-                where = (
-                    f"EnvoyExtensions[{place}]: the value of {_quote_name(header.key)} in {field}"
-                )
+                where = f"EnvoyExtensions[{place}]: the value of {_quote_name(header.key)} in {field}"
                 warning = percent_warning(header.value)
                 yield warning and f"{where} {warning}"
 

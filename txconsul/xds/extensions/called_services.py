@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from txconsul.connect.called_headers import header_format
 from txconsul.language.duration import parse_duration
 from txconsul.records.config_entry.envoy.arguments import CalledService, Header, Target
+from txconsul.records.config_entry.envoy.called_headers import header_format
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster, add_cluster

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect.called_headers import header_format, percent_warning
 from txconsul.methods.mesh.entry_warnings import entry_warnings
 from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.config_entry.envoy.called_headers import header_format, percent_warning
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.steps import finish
