@@ -172,7 +172,7 @@ def _fields_by_spelling(record: type[Record], name_of: Callable[[str], str]) -> 
 
 
 @cache
-def _fields_by_name(record: type[Record]) -> dict[str, Field]:
+def fields_by_name(record: type[Record]) -> dict[str, Field]:
     """The fields by both spellings of their names, in lower case, and by the original one."""
     fields = fields_of(record)
     by_name = {field.attribute: field for field in fields} | {field.wire.lower(): field for field in fields}
@@ -213,7 +213,7 @@ class _Reader:
 
     def match_fields(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
         """The fields that are present, with their values."""
-        names = _fields_by_name(record)
+        names = fields_by_name(record)
         pairs = [(names.get(name) or names.get(folded(name)), value) for name, value in raw.items()]
         if None in [field for field, _ in pairs] or len({field and field.attribute for field, _ in pairs}) < len(raw):
             pairs = self._present_fields(names, raw, where)

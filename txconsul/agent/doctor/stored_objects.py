@@ -5,12 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from txconsul.configuration.references import has_reference, is_one_reference
+from txconsul.connect.chain_config_entries import PROXY_DEFAULTS
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
 from txconsul.language.go.quote import quote
 from txconsul.methods.mesh.config_entries import may_read_entry
 from txconsul.methods.mesh.entry_warnings import entry_warnings
 from txconsul.records.acl.claim_warnings import binding_rule_warnings
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.operator.object_problems import ObjectWarnings, WarnedObjects
 from txconsul.steps import Steps
 
@@ -54,8 +56,10 @@ def find_object_warnings(store: Store, authorizer: Authorizer, has_acls: bool) -
 
 def _config_entries(store: Store, authorizer: Authorizer) -> Steps[WarnedObjects]:
     found = _Collector()
+    defaults = store.config_entries.get(*PROXY_DEFAULTS)
+    protocol = defaults.protocol if isinstance(defaults, ProxyConfigEntry) else ""
     for entry in [*store.tables.config_entries.rows.values()]:
-        if warnings := (yield from entry_warnings(entry)):
+        if warnings := (yield from entry_warnings(entry, protocol)):
             text = f"{entry.KIND} {quote(entry.entry_name)}: {' '.join(warnings)}"
             found.add(text, may_read_entry(authorizer, entry))
         yield

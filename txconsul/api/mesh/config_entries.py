@@ -29,6 +29,7 @@ from txconsul.api.route_definition import (
 from txconsul.api.write_warnings import render_with_warnings
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
+from txconsul.connect.chain_config_entries import PROXY_DEFAULTS
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
@@ -37,9 +38,10 @@ from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.methods.mesh import config_entries
-from txconsul.methods.mesh.entry_warnings import entry_warnings
+from txconsul.methods.mesh.entry_warnings import entry_warnings, needs_default_protocol
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS, record_of
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import (
     ConfigEntryDeleteResponse,
     ConfigEntryListAllRequest,
@@ -92,15 +94,27 @@ def _write_entry(api: API, call: RouteCall, entry: ConfigEntry) -> HTTPResponse 
 async def _apply(api: API, call: RouteCall, change: ConfigEntryRequest) -> HTTPResponse:
     """Write an entry, and respond with its warnings. Only an entry that the servers have accepted is searched."""
     is_written = await call_method(api.door.call, config_entries.apply, change, call.context)
-    warnings = api.do_long(_written_entry_warnings(change.entry)) if is_written else []
+    protocol = await _default_protocol(api, call) if is_written and needs_default_protocol(change.entry) else None
+    warnings = api.do_long(_written_entry_warnings(change.entry, protocol)) if is_written else []
     return render_with_warnings(api, call, is_written, await warnings if isinstance(warnings, Deferred) else warnings)
 
 
-def _written_entry_warnings(entry: ConfigEntry) -> Steps[list[str]]:
+async def _default_protocol(api: API, call: RouteCall) -> str | None:
+    """Return the protocol in C{proxy-defaults}, or None if they cannot be read."""
+    kind, name = PROXY_DEFAULTS
+    query = ConfigEntryQuery(datacenter=datacenter(api, call.target), kind=kind, name=name)
+    try:
+        defaults = (await call_method(api.door.call, config_entries.get, query, call.context)).value
+    except Exception:  # the entry is written, so the response must report success
+        return None
+    return defaults.protocol if isinstance(defaults, ProxyConfigEntry) else ""
+
+
+def _written_entry_warnings(entry: ConfigEntry, default_protocol: str | None) -> Steps[list[str]]:
     with suppress(InvalidRequest):  # servers of another release may accept more
         entry = entry.normalize()
     yield
-    return (yield from entry_warnings(entry))
+    return (yield from entry_warnings(entry, default_protocol))
 
 
 def _all_as_floats(parsed: object) -> Steps[object]:

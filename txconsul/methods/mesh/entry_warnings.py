@@ -8,6 +8,7 @@ L{_CHECKS}. Everybody who may read the entry sees the text, so it must not have 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import chain
 from typing import Any
 
 from txconsul.language.go.quote import quote
@@ -31,17 +32,38 @@ _NAME_CHARACTERS_MAX = 128
 _PLAIN_TEXT = "TLS has versions or cipher suites but is not Enabled, so clients use plain text. Add Enabled = true."
 
 
-def entry_warnings(entry: ConfigEntry) -> Steps[list[str]]:
-    """Return the warnings about a normalized entry, in steps. Each consists of full sentences."""
+def entry_warnings(entry: ConfigEntry, default_protocol: str | None = None) -> Steps[list[str]]:
+    """
+    Return the warnings about a normalized entry, in steps. Each consists of full sentences.
+
+    @param default_protocol: that of C{proxy-defaults}, empty if they have none; None if it is not known.
+    """
     warnings = []
-    for kind, check in _CHECKS:
-        for warning in check(entry) if isinstance(entry, kind) else ():
-            if warning:
-                warnings.append(warning)
-            if len(warnings) == WARNINGS_MAX:
-                return warnings
-            yield
+    checks = [check(entry) for kind, check in _CHECKS if isinstance(entry, kind)]
+    for warning in chain(*checks, _extension_mistakes(entry, default_protocol)):
+        if warning:
+            warnings.append(warning)
+        if len(warnings) == WARNINGS_MAX:
+            break
+        yield
     return warnings
+
+
+def needs_default_protocol(entry: ConfigEntry) -> bool:
+    """Return whether the warnings about an entry depend on the protocol in C{proxy-defaults}."""
+    if not isinstance(entry, ServiceConfigEntry) or entry.protocol:
+        return False
+    return any(extension.required for extension in entry.envoy_extensions or ())
+
+
+def _extension_mistakes(entry: ConfigEntry, default_protocol: str | None) -> Iterator[str]:
+    if not isinstance(entry, ServiceConfigEntry | ProxyConfigEntry) or not entry.envoy_extensions:
+        return
+    from txconsul.methods.mesh import extension_warnings  # idle client agents do not load it
+
+    if isinstance(entry, ServiceConfigEntry) and (protocol := entry.protocol or default_protocol) is not None:
+        yield from extension_warnings.protocol_warnings(entry.envoy_extensions, protocol.lower())
+    yield from extension_warnings.argument_warnings(entry.envoy_extensions)
 
 
 def _quote_name(name: str) -> str:

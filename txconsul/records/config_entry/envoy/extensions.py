@@ -1,7 +1,7 @@
 """
 Validates the Envoy extensions in config entries, and their arguments.
 
-As in Consul, unknown arguments are ignored.
+As in Consul, unknown arguments are ignored. The write warns about them.
 
 Source: Consul's documentation of Envoy extensions.
 """
@@ -75,6 +75,11 @@ def read_arguments(extension: EnvoyExtension) -> Record:
     if problems:
         raise ValueError(several(problems))
     return arguments
+
+
+def arguments_record(name: str) -> type[Record] | None:
+    """Return the class of an extension's arguments; None if there is no such extension."""
+    return _KINDS[name].arguments if name in _KINDS else None
 
 
 def _choice_problems(what: str, value: str, choices: Iterable[str]) -> Iterable[str]:
