@@ -28,7 +28,7 @@ class Row(NamedTuple):
         return f"{self.name} {'.'.join(map(str, self.path))} {self.kind}"
 
 
-def _usual_arguments(port: int, module_file: str) -> dict[str, list[dict[str, Any]]]:
+def _usual_arguments(port: int, module_file: str, protocol: str) -> dict[str, list[dict[str, Any]]]:
     """Return correct arguments for each extension. There are several where arguments exclude each other."""
     sidecar = {"proxy_type": "connect-proxy", "listener_type": "inbound"}
     address, upstream = {"uri": f"127.0.0.1:{port}", "timeout": "2s"}, {"service": {"name": "db"}}
@@ -54,7 +54,8 @@ def _usual_arguments(port: int, module_file: str) -> dict[str, list[dict[str, An
         "status_on_error": 503,
         "with_request_body": {"max_request_bytes": 1024, "allow_partial_message": True, "pack_as_bytes": True},
     }
-    position = {"location": "BeforeLastMatch", "filter_name": "envoy.filters.http.router"}
+    last = "http.router" if protocol == "http" else "network.tcp_proxy"
+    position = {"location": "BeforeLastMatch", "filter_name": f"envoy.filters.{last}"}
     retries = {"retry_back_off": {"base_interval": "10ms", "max_interval": "2s"}, "num_retries": 1}
     log = {
         "log_name": "requests",
@@ -81,7 +82,7 @@ def _usual_arguments(port: int, module_file: str) -> dict[str, list[dict[str, An
         ],
         "builtin/otel-access-logging": [{**sidecar, "config": log}, {"config": {"grpc_service": {"target": upstream}}}],
         "builtin/wasm": [
-            {**sidecar, "protocol": "http", "plugin_config": plugin} for plugin in _plugins(module_file, retries)
+            {**sidecar, "protocol": protocol, "plugin_config": plugin} for plugin in _plugins(module_file, retries)
         ],
     }
 
@@ -117,7 +118,7 @@ def _declared(record: type[Record], path: tuple[str, ...]) -> Iterator[tuple[str
             yield from _declared(shape.of, (*path, field.attribute))
 
 
-def rows(port: int, module_file: str) -> list[Row]:
+def rows(port: int, module_file: str, protocol: str = "http") -> list[Row]:
     """
     Return the table. Rows of the kind C{usual} have the same arguments for many paths.
 
@@ -125,7 +126,7 @@ def rows(port: int, module_file: str) -> list[Row]:
     @param module_file: has a Wasm module, and so has the file whose name also ends with L{PERCENT}.
     """
     found: dict[tuple[str, Path, str], Row] = {}
-    for name, variants in _usual_arguments(port, module_file).items():
+    for name, variants in _usual_arguments(port, module_file, protocol).items():
         for arguments in variants:
             for path, usual in _values(arguments, ()):
                 values = {"usual": usual, "empty": type(usual)()}

@@ -7,11 +7,10 @@ It also gets a request at each, since some values end the process only when they
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import socket
-import contextlib
-from pathlib import Path
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -20,6 +19,7 @@ from tests.mesh.extension_arguments import PERCENT, Row, declared_arguments, row
 from tests.mesh.harness.envoy import envoy_program
 from tests.mesh.wasm_module import MODULE
 from tests.real.process import ProcessTestCase
+from tests.waiting import DEADLINE_SECONDS
 from tests.xds.reading import content, envoy_reads
 from tests.xds.snapshots import configuration, found
 from tests.xds.test_extensions import PUBLIC, sidecar
@@ -29,15 +29,15 @@ from txconsul.methods.mesh.entry_warnings import entry_warnings
 from txconsul.steps import finish
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
 
-#: Why a listener stays closed although the write cannot know it: these names depend on the proxy.
-_DEPENDS_ON_PROXY = re.compile(rf"{PERCENT} is no upstream|for the filter \S+{PERCENT}")
+#: Why a listener stays closed although the write cannot know it: names and protocols depend on the proxy.
+_DEPENDS_ON_PROXY = re.compile(rf"{PERCENT} is no upstream|for the filter \S+{PERCENT}|need a GrpcService")
 
 
-def written(row: Row) -> tuple[Any, list[str]]:
+def written(row: Row, protocol: str = "http") -> tuple[Any, list[str]]:
     """Return the required extension of a row as it is stored, or None if the write is refused, and the warnings."""
     extension = {"Name": row.name, "Required": True, "Arguments": row.arguments}
     entry: Any = entry_from(
-        {"Kind": "service-defaults", "Name": "web", "Protocol": "http", "EnvoyExtensions": [extension]}
+        {"Kind": "service-defaults", "Name": "web", "Protocol": protocol, "EnvoyExtensions": [extension]}
     )
     try:
         entry.validate()
@@ -82,32 +82,43 @@ class TableTests(SynchronousTestCase):
 
 
 class EnvoyTests(ProcessTestCase):
-    def test_acceptedOrWarned(self) -> None:
-        """Envoy accepts each row that is written without a warning, and no row ends its process."""
+    """Envoy accepts each row that is written without a warning, and no row ends its process."""
+
+    def test_http(self) -> None:
+        """No row makes the Envoy of an HTTP service fail without a warning."""
+        self.check_table("http")
+
+    def test_tcp(self) -> None:
+        """No row makes the Envoy of a TCP service fail without a warning."""
+        self.check_table("tcp")
+
+    def check_table(self, protocol: str) -> None:
         program = envoy_program()
         refusing = socket.socket()  # it does not listen, so each call of an extension fails at once
         self.addCleanup(refusing.close)
         refusing.bind(("127.0.0.1", 0))
         for name in ("module", f"module{PERCENT}"):
             (self.directory / name).write_bytes(MODULE)
-        names = self.write_configuration(refusing.getsockname()[1])
+        names = self.write_configuration(refusing.getsockname()[1], protocol)
         envoy = self.run_program(program, "-c", "bootstrap.json", "--concurrency", "1", "--disable-hot-restart")
         envoy.wait_for("starting workers")
         rejected = dict(re.findall(r"(\d+\.socket): (.*)", envoy.output))
-        unexpected = [f"{names[name]}: {why}" for name, why in rejected.items() if not written(names[name])[1]]
+        unexpected = [
+            f"{names[name]}: {why}" for name, why in rejected.items() if not written(names[name], protocol)[1]
+        ]
         self.assertFalse(unexpected, "\n".join(unexpected))
         for name in sorted(names.keys() - rejected.keys()):
-            self.assertTrue(self.request(name).startswith(b"HTTP/1.1 "), f"{names[name]}\n{envoy.output[-3000:]}")
-        self.assertIsNone(envoy.popen.poll(), envoy.output)
+            self.request(name)
+            self.assertTrue(self.request(name), f"Envoy has ended at {names[name]}\n{envoy.output[-3000:]}")
 
-    def write_configuration(self, port: int) -> dict[str, Row]:
+    def write_configuration(self, port: int, protocol: str) -> dict[str, Row]:
         """Write Envoy's files for the rows that can be written, and return a row for the socket of each listener."""
         names, listeners, clusters, seen = {}, [], {}, set()
-        for row in {repr(row.arguments): row for row in rows(port, str(self.directory / "module"))}.values():
-            extension, warnings = written(row)
+        for row in {repr(row.arguments): row for row in rows(port, str(self.directory / "module"), protocol)}.values():
+            extension, warnings = written(row, protocol)
             if extension is None:
                 continue
-            result = configuration(sidecar(extension, local_service_port=port))
+            result = configuration(sidecar(extension, protocol=protocol, local_service_port=port))
             if result.closed:
                 self.assertTrue(warnings or _DEPENDS_ON_PROXY.search(result.closed[0]), f"{row}: {result.closed}")
                 continue
@@ -130,11 +141,13 @@ class EnvoyTests(ProcessTestCase):
         (self.directory / "bootstrap.json").write_text(json.dumps(bootstrap))
         return names
 
-    def request(self, name: str) -> bytes:
-        """Return the start of the response at a listener's socket; nothing if Envoy has ended."""
-        with socket.socket(socket.AF_UNIX) as link, contextlib.suppress(ConnectionError):
-            link.settimeout(10)
-            link.connect(str(self.directory / name))
-            link.sendall(b"GET / HTTP/1.1\r\nhost: web\r\n\r\n")
-            return link.recv(100)
-        return b""
+    def request(self, name: str) -> bool:
+        """Send a request, wait for the response or the connection's end, and return whether Envoy listens there."""
+        with socket.socket(socket.AF_UNIX) as link:
+            link.settimeout(DEADLINE_SECONDS)
+            if link.connect_ex(str(self.directory / name)):
+                return False
+            with contextlib.suppress(ConnectionError):
+                link.sendall(b"GET / HTTP/1.1\r\nhost: web\r\n\r\n")
+                link.recv(1)
+        return True

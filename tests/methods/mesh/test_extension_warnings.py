@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.api.asking import Asking
 from txconsul.agent.doctor.stored_objects import find_object_warnings
 from txconsul.codec.config_entry import entry_from
+from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.errors import InvalidRequest
 from txconsul.methods.mesh.entry_warnings import entry_warnings
 from txconsul.steps import finish
@@ -104,7 +105,7 @@ class WriteTests(SynchronousTestCase):
         self.warns(service(lua()))
         for protocol, count in (("http", 0), ("tcp", 1)):
             self.warns(proxy_defaults(protocol))
-            found = finish(find_object_warnings(self.asking.served.store, AUTHORIZER, has_acls=False))
+            found = finish(find_object_warnings(self.asking.served.store, ALLOW_ALL, has_acls=False))
             self.assertEqual(found.config_entries.count, count)
 
 

@@ -2,7 +2,8 @@
 Finds the parts of a valid config entry that do not do what their author probably means.
 
 The response to a write and the doctor both use L{entry_warnings}. To add a warning, yield it in a function of
-L{_CHECKS}. Everybody who may read the entry sees the text, so it must not have a value that can be a secret.
+L{_CHECKS}, or in L{txconsul.methods.mesh.extension_warnings}. Everybody who may read the entry sees the text, so it
+must not have a value that can be a secret.
 """
 
 from __future__ import annotations
@@ -15,9 +16,6 @@ from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.config_entry.envoy.arguments import AccessLogging, CalledService, ExtAuthz
-from txconsul.records.config_entry.envoy.called_headers import percent_warning
-from txconsul.records.config_entry.envoy.extensions import read_arguments
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
@@ -139,26 +137,6 @@ def _api_gateway_without_tls(entry: APIGatewayConfigEntry) -> Iterator[str]:
         yield _PLAIN_TEXT
 
 
-def _percent_signs_in_headers(entry: ProxyConfigEntry | ServiceConfigEntry) -> Iterator[str]:
-    """Yield the warnings about the values of headers for the services that extensions call."""
-    for place, extension in enumerate(entry.envoy_extensions or ()):
-        yield ""
-        try:
-            arguments = read_arguments(extension)
-        except ValueError:  # another release may have stored it
-            continue
-        if not isinstance(arguments, AccessLogging | ExtAuthz):
-            continue
-        fields = {"InitialMetadata": (arguments.config.grpc_service or CalledService()).initial_metadata}
-        if isinstance(arguments, ExtAuthz) and arguments.config.http_service:
-            fields["HeadersToAdd"] = arguments.config.http_service.authorization_request.headers_to_add
-        for field, headers in fields.items():
-            for header in headers:
-                where = f"EnvoyExtensions[{place}]: the value of {_quote_name(header.key)} in {field}"
-                warning = percent_warning(header.value)
-                yield warning and f"{where} {warning}"
-
-
 #: Each check with the class of the entries that it gets. A check yields warnings, and an empty text for each item of a
 #: list that may be long, since other work can run only between two of its results.
 _CHECKS: tuple[tuple[type[ConfigEntry], Callable[[Any], Iterator[str]]], ...] = (
@@ -167,6 +145,4 @@ _CHECKS: tuple[tuple[type[ConfigEntry], Callable[[Any], Iterator[str]]], ...] = 
     (ServiceIntentionsConfigEntry, _jwt_without_providers),
     (HTTPRouteConfigEntry, _matches_without_value),
     (TerminatingGatewayConfigEntry, _services_without_tls),
-    (ProxyConfigEntry, _percent_signs_in_headers),
-    (ServiceConfigEntry, _percent_signs_in_headers),
 )

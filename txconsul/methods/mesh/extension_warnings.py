@@ -2,7 +2,7 @@
 Finds the Envoy extensions and arguments in a valid config entry that do not do what their author probably means.
 
 The functions yield as those of L{txconsul.methods.mesh.entry_warnings} do. They read the arguments as they are stored,
-because Consul's servers may have accepted some that cannot be decoded here. They show no argument's value.
+because Consul's servers may have accepted some that cannot be decoded here. They show no secret values.
 
 Source: Consul's documentation of Envoy extensions; Envoy's API reference.
 """
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
+from txconsul.records.config_entry.envoy.called_headers import header_format, percent_warning
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.spelling import nearest
@@ -41,6 +42,7 @@ _UNUSED = {
 }
 #: Consul's documentation spells these words differently from the other records' fields.
 _SPELLINGS = {"GRPC": "Grpc", "HTTP": "Http", "VM": "Vm", "Arn": "ARN", "Sha256": "SHA256"}
+_DOUBTFUL_FORMAT = "has a % that begins no known variable, so Envoy may reject the log. Write %% for a %."
 _LOCATIONS = ("First", "Last", "BeforeFirstMatch", "AfterFirstMatch", "BeforeLastMatch", "AfterLastMatch")
 _LOG_DURATIONS = {
     "buffer_flush_interval": "BufferFlushInterval",
@@ -59,6 +61,7 @@ def protocol_warnings(extensions: Sequence[EnvoyExtension], protocol: str) -> It
     Outbound filters get none, since the protocols of the upstreams decide about them.
     """
     family = "http" if protocol in HTTP_LIKE else "tcp"
+    shown = protocol if protocol in HTTP_LIKE else family
     covered, unused = set(), []
     for at, extension in enumerate(extensions):
         wanted = _inbound_protocol(extension)
@@ -72,8 +75,8 @@ def protocol_warnings(extensions: Sequence[EnvoyExtension], protocol: str) -> It
             ""
             if name in covered
             else (
-                f"EnvoyExtensions[{at}] ({name}) is Required, but does nothing: it is for the protocol {wanted}, and the"
-                f" service has {protocol if protocol in HTTP_LIKE else family}. Set the service's Protocol."
+                f"EnvoyExtensions[{at}] ({name}) is Required, but does nothing: it is for {wanted}, and the"
+                f" service has the protocol {shown}. Set the service's Protocol."
             )
         )
 
@@ -131,7 +134,7 @@ def _record_warnings(
             yield from _field_warnings(root, field, value, path + _name_of(field))
         yield ""
     if check := _VALUE_CHECKS.get(record):
-        yield from (f"{path}{problem}" for problem in check(_given(record, raw)))
+        yield from (problem and path + problem for problem in check(_given(record, raw)))
 
 
 def _field_warnings(root: type[Record], field: Field, value: object, path: str) -> Iterator[str]:
@@ -203,6 +206,25 @@ def _position_problems(given: Mapping[str, Any]) -> Iterator[str]:
 def _header_problems(given: Mapping[str, Any]) -> Iterator[str]:
     if not given.get("key"):
         yield "Key is missing, so Envoy rejects the extension."
+    elif isinstance(value := given.get("value"), str) and (warning := percent_warning(value)):
+        yield f"Value of the header {quote(str(given['key'])[:_NAME_CHARACTERS_MAX])} {warning}"
+
+
+def _log_problems(given: Mapping[str, Any]) -> Iterator[str]:
+    yield from _log_duration_problems(given)
+    if _is_doubtful_format(given.get("body")):
+        yield f"Body {_DOUBTFUL_FORMAT}"
+    blocks = given.get("attributes")
+    for block in blocks if isinstance(blocks, list) else [blocks]:
+        for key, value in block.items() if isinstance(block, dict) else ():
+            is_doubtful = _is_doubtful_format(value)
+            yield f"Attributes[{quote(key[:_NAME_CHARACTERS_MAX])}] {_DOUBTFUL_FORMAT}" if is_doubtful else ""
+        yield ""
+
+
+def _is_doubtful_format(value: object) -> bool:
+    """Return whether a text has a percent sign that would have to be escaped. In a log, it is sent as it is."""
+    return isinstance(value, str) and header_format(value) != value
 
 
 def _log_duration_problems(given: Mapping[str, Any]) -> Iterator[str]:
@@ -216,7 +238,7 @@ def _log_duration_problems(given: Mapping[str, Any]) -> Iterator[str]:
 
 #: For a record, the function that finds the values with which Envoy fails. Each text begins with an argument's name.
 _VALUE_CHECKS: dict[type[Record], Callable[[Mapping[str, Any]], Iterator[str]]] = {
-    records.AccessLoggingConfig: _log_duration_problems,
+    records.AccessLoggingConfig: _log_problems,
     records.Header: _header_problems,
     records.InsertOptions: _position_problems,
     records.LogBackOff: _log_duration_problems,
