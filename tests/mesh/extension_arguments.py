@@ -56,14 +56,13 @@ def _usual_arguments(port: int, module_file: str, protocol: str) -> dict[str, li
     }
     last = "http.router" if protocol == "http" else "network.tcp_proxy"
     position = {"location": "BeforeLastMatch", "filter_name": f"envoy.filters.{last}"}
-    retries = {"retry_back_off": {"base_interval": "10ms", "max_interval": "2s"}, "num_retries": 1}
     log = {
         "log_name": "requests",
         "grpc_service": grpc,
         "buffer_flush_interval": "1s",
         "buffer_size_bytes": 1,
         "filter_state_objects_to_log": ["state"],
-        "retry_policy": retries,
+        "retry_policy": {"retry_back_off": {"base_interval": "1m", "max_interval": "2m"}, "num_retries": 1},
         "body": "request",
         "attributes": {"team": "shop"},
         "resource_attributes": {"team": "shop"},
@@ -82,12 +81,12 @@ def _usual_arguments(port: int, module_file: str, protocol: str) -> dict[str, li
         ],
         "builtin/otel-access-logging": [{**sidecar, "config": log}, {"config": {"grpc_service": {"target": upstream}}}],
         "builtin/wasm": [
-            {**sidecar, "protocol": protocol, "plugin_config": plugin} for plugin in _plugins(module_file, retries)
+            {**sidecar, "protocol": protocol, "plugin_config": plugin} for plugin in _plugins(module_file)
         ],
     }
 
 
-def _plugins(module_file: str, retries: dict[str, Any]) -> list[dict[str, Any]]:
+def _plugins(module_file: str) -> list[dict[str, Any]]:
     machine = {
         "vm_id": "one",
         "runtime": "v8",
@@ -97,6 +96,7 @@ def _plugins(module_file: str, retries: dict[str, Any]) -> list[dict[str, Any]]:
     }
     capabilities = {"allowed_capabilities": {"proxy_log": {}}}
     source = {"service": {"name": "db"}, "uri": "https://db/filter.wasm", "timeout": "1s"}
+    retries = {"retry_back_off": {"base_interval": "10ms", "max_interval": "500ms"}, "num_retries": 1}
     remote = {"http_uri": source, "sha256": hashlib.sha256(MODULE).hexdigest(), "retry_policy": retries}
     return [
         {"name": "filter", "root_id": "root", "configuration": "text", "vm_config": machine},

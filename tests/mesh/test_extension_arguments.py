@@ -11,6 +11,7 @@ import contextlib
 import json
 import re
 import socket
+from functools import partial
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -18,7 +19,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.mesh.extension_arguments import PERCENT, Row, declared_arguments, rows
 from tests.mesh.harness.envoy import envoy_program
 from tests.mesh.wasm_module import MODULE
-from tests.real.process import ProcessTestCase
+from tests.real.process import ProcessTestCase, until
 from tests.waiting import DEADLINE_SECONDS
 from tests.xds.reading import content, envoy_reads
 from tests.xds.snapshots import configuration, found
@@ -108,7 +109,7 @@ class EnvoyTests(ProcessTestCase):
         ]
         self.assertFalse(unexpected, "\n".join(unexpected))
         for name in sorted(names.keys() - rejected.keys()):
-            self.request(name)
+            until(partial(self.request, name), lambda: envoy.output)  # the workers may still be starting
             self.assertTrue(self.request(name), f"Envoy has ended at {names[name]}\n{envoy.output[-3000:]}")
 
     def write_configuration(self, port: int, protocol: str) -> dict[str, Row]:

@@ -14,7 +14,7 @@ from txconsul.records.config_entry.envoy.arguments import AccessLogging, LogRetr
 from txconsul.xds.called_clusters import ACCESS_LOG
 from txconsul.xds.envoy_protobuf import INTEGERS, Message, Prebuilt, declare, prebuilt, typed
 from txconsul.xds.errors import BadSetting, parsed
-from txconsul.xds.extensions.called_services import CalledServices, optional_duration
+from txconsul.xds.extensions.called_services import CalledServices, optional_duration, retry_intervals
 from txconsul.xds.resource import OptionalLog
 from txconsul.xds.resource_changes import HTTP_MANAGER, INBOUND, TCP_PROXY, Extension, config_of, with_config
 
@@ -82,10 +82,9 @@ def otel_access_logging(
 
 def _retry_policy(policy: LogRetries) -> Message:
     back_off = policy.retry_back_off
-    intervals = back_off and {
-        "base_interval": optional_duration(back_off.base_interval) or "1s",
-        "max_interval": optional_duration(back_off.max_interval) or "30s",
-    }
+    intervals = back_off and retry_intervals(
+        optional_duration(back_off.base_interval) or "1s", optional_duration(back_off.max_interval) or "30s"
+    )
     return {"retry_back_off": intervals, "num_retries": policy.num_retries}
 
 

@@ -108,6 +108,11 @@ def header_values(headers: Iterable[Header]) -> list[Message]:
     return [{"key": header.key, "value": header_format(header.value)} for header in headers]
 
 
+def retry_intervals(base: str, most: str | None) -> Message:
+    """Return Envoy's C{BackoffStrategy}. It fails with a maximum below the base, so then both are the base."""
+    return {"base_interval": base, "max_interval": most and max(most, base, key=parse_duration)}
+
+
 def optional_duration(value: object) -> str | None:
     """A duration from a string such as C{10s}, or a number of ns; None if it is not set or not positive."""
     if value is not None and not isinstance(value, str | int | float):

@@ -24,7 +24,7 @@ from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.intention_filters import start_of_filter
 from txconsul.xds.called_clusters import AUTHORIZER
 from txconsul.xds.envoy_protobuf import Message, declare, integer_field, prebuilt, typed
-from txconsul.xds.extensions.called_services import CalledServices, header_values, optional_duration
+from txconsul.xds.extensions.called_services import CalledServices, header_values, optional_duration, retry_intervals
 from txconsul.xds.extensions.required_script import refusing_on_errors
 from txconsul.xds.resource_changes import (
     HTTP_MANAGER,
@@ -232,7 +232,7 @@ def _remote_code(remote: Remote, services: CalledServices) -> Message:
     source, back_off = remote.http_uri, remote.retry_policy.retry_back_off
     base, most = optional_duration(back_off.base_interval), optional_duration(back_off.max_interval)
     retries = {
-        "retry_back_off": {"base_interval": base or _DEFAULT_TIMEOUT, "max_interval": most} if base or most else None,
+        "retry_back_off": retry_intervals(base or _DEFAULT_TIMEOUT, most) if base or most else None,
         "num_retries": remote.retry_policy.num_retries or None,
     }
     uri = {
