@@ -29,7 +29,6 @@ from txconsul.api.route_definition import (
 from txconsul.api.write_warnings import render_with_warnings
 from txconsul.codec import json
 from txconsul.codec.config_entry import entry_steps
-from txconsul.connect.chain_config_entries import PROXY_DEFAULTS
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
@@ -41,7 +40,7 @@ from txconsul.methods.mesh import config_entries
 from txconsul.methods.mesh.entry_warnings import entry_warnings, needs_default_protocol
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS, record_of
-from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.proxy_defaults import GLOBAL_NAME, ProxyConfigEntry
 from txconsul.records.config_entry.requests import (
     ConfigEntryDeleteResponse,
     ConfigEntryListAllRequest,
@@ -101,8 +100,7 @@ async def _apply(api: API, call: RouteCall, change: ConfigEntryRequest) -> HTTPR
 
 async def _default_protocol(api: API, call: RouteCall) -> str | None:
     """Return the protocol in C{proxy-defaults}, or None if they cannot be read."""
-    kind, name = PROXY_DEFAULTS
-    query = ConfigEntryQuery(datacenter=datacenter(api, call.target), kind=kind, name=name)
+    query = ConfigEntryQuery(datacenter=datacenter(api, call.target), kind=ProxyConfigEntry.KIND, name=GLOBAL_NAME)
     try:
         defaults = (await call_method(api.door.call, config_entries.get, query, call.context)).value
     except Exception:  # the entry is written, so the response must report success

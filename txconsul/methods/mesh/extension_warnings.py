@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from txconsul.records.config_entry.envoy.called_headers import header_format, percent_warning
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.spelling import nearest
@@ -20,6 +19,7 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.envoy import arguments as records
+from txconsul.records.config_entry.envoy.called_headers import header_format, percent_warning
 from txconsul.records.config_entry.envoy.extensions import LAMBDA, arguments_record
 from txconsul.records.config_entry.envoy.property_override import PatchedService
 from txconsul.records.field_declarations import Field, Kind, fields_of

@@ -30,7 +30,7 @@ from txconsul.records.config_entry.locality import (
 )
 from txconsul.records.weak_decode import folded, read_value, spellings
 
-_NAME = "global"
+GLOBAL_NAME = "global"
 _MODES = ("", "strict", "permissive")
 #: With a file name added, the path of a socket stays below the limit of every system.
 _SOCKET_FOLDER_BYTES_MAX = 70
@@ -64,9 +64,9 @@ class ProxyConfigEntry(ConfigEntry, frozen=True):
 
     def normalize(self) -> ProxyConfigEntry:
         """Return the entry as it is stored. An empty name becomes C{global}."""
-        if self.name not in ("", _NAME):
-            raise InvalidRequest(f"invalid name ({quote(self.name)}), only {quote(_NAME)} is supported")
-        return replace(self, kind=self.KIND, name=_NAME, protocol=_protocol(self.config or {}))
+        if self.name not in ("", GLOBAL_NAME):
+            raise InvalidRequest(f"invalid name ({quote(self.name)}), only {quote(GLOBAL_NAME)} is supported")
+        return replace(self, kind=self.KIND, name=GLOBAL_NAME, protocol=_protocol(self.config or {}))
 
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid; only the first problem is reported."""
