@@ -16,20 +16,21 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.connect.chains import HTTP, compiled
 from tests.mesh.extension_arguments import PERCENT, Row, declared_arguments, rows
 from tests.mesh.harness.envoy import envoy_program
 from tests.mesh.wasm_module import MODULE
 from tests.real.process import ProcessTestCase, until
 from tests.waiting import DEADLINE_SECONDS
 from tests.xds.reading import content, envoy_reads
-from tests.xds.snapshots import configuration, found
-from tests.xds.test_extensions import PUBLIC, sidecar
+from tests.xds.snapshots import configuration, found, instance, known, reach
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import InvalidRequest
 from txconsul.methods.mesh.entry_warnings import entry_warnings
 from txconsul.steps import finish
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
 
+PUBLIC = "public_listener:0.0.0.0:20000"
 #: Why a listener stays closed although the write cannot know it: names and protocols depend on the proxy.
 _DEPENDS_ON_PROXY = re.compile(rf"{PERCENT} is no upstream|for the filter \S+{PERCENT}|need a GrpcService")
 
@@ -115,11 +116,13 @@ class EnvoyTests(ProcessTestCase):
     def write_configuration(self, port: int, protocol: str) -> dict[str, Row]:
         """Write Envoy's files for the rows that can be written, and return a row for the socket of each listener."""
         names, listeners, clusters, seen = {}, [], {}, set()
+        db = reach(compiled("db", HTTP), instance("127.0.0.1"))
         for row in {repr(row.arguments): row for row in rows(port, str(self.directory / "module"), protocol)}.values():
             extension, warnings = written(row, protocol)
             if extension is None:
                 continue
-            result = configuration(sidecar(extension, protocol=protocol, local_service_port=port))
+            proxy = known(db, envoy_extensions=(extension,), config={"protocol": protocol}, local_service_port=port)
+            result = configuration(proxy)
             if result.closed:
                 self.assertTrue(warnings or _DEPENDS_ON_PROXY.search(result.closed[0]), f"{row}: {result.closed}")
                 continue
