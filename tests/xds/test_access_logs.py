@@ -142,9 +142,9 @@ class RejectionTests(SynchronousTestCase):
         self.update(extended(*logs, access_logs=AccessLogsConfig(enabled=True)), "body")
         self.assertEqual(found(self.has, "log_name"), ["b", "d"])
         self.assertIn("Consul Listener Log", found(self.has[PUBLIC], "name"))
-        self.assertEqual([problem.split('"')[1] for problem in self.deltas.rejected_values()], ["a", "c"])
+        self.assertEqual([problem.split('"')[1] for problem in self.deltas.rejected_logs()], ["a", "c"])
         self.update(extended(otel("a")), "body")
-        self.assertEqual(self.deltas.rejected_values(), [])
+        self.assertEqual(self.deltas.rejected_logs(), [])
 
     def test_requiredLog(self) -> None:
         """A rejected log closes the listener as soon as it is required, also beside an equal optional one."""
@@ -156,4 +156,4 @@ class RejectionTests(SynchronousTestCase):
     def test_harmlessLog(self) -> None:
         """A log is not named if the listener is rejected for another cause."""
         self.update(extended(otel("a")), "rules")
-        self.assertEqual(self.deltas.rejected_values(), [])
+        self.assertEqual(self.deltas.rejected_logs(), [])

@@ -313,9 +313,12 @@ class Deltas:
         return bool(self._closed) or any(kind.unaccepted for kind in self._kinds.values())
 
     def rejected_values(self) -> list[str]:
-        """Return a sentence for each value or log that is replaced or left out because Envoy rejects it."""
-        searches: list[ValueSearch | LogSearch] = [*self._searches.values(), *self._replacements.values()]
-        return [problem for search in searches for problem in search.problems()]
+        """Return a sentence for each value that is replaced because Envoy rejects it."""
+        return [problem for search in self._searches.values() for problem in search.problems()]
+
+    def rejected_logs(self) -> list[str]:
+        """Return a sentence for each log of an extension that is left out because Envoy rejects it."""
+        return [problem for search in self._replacements.values() for problem in search.problems()]
 
     def _on_acceptance(self, url: str, kind: _Kind) -> None:
         """Note that Envoy has accepted the latest response."""

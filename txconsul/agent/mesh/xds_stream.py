@@ -23,7 +23,7 @@ from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.metrics.entrances import Entrance
-from txconsul.records.operator.entrances import FAULT, NO_ROUTE
+from txconsul.records.operator.entrances import EXTENSION, FAULT, NO_ROUTE
 from txconsul.steps import Steps
 from txconsul.xds.called_clusters import CalledClusters
 from txconsul.xds.config_snapshot import ConfigSnapshot
@@ -333,16 +333,17 @@ class XDSStream:
 
     def update_entrance(self) -> None:
         """Note whether the proxy has a configuration that works, and log the values that Envoy newly rejects."""
-        values = dict.fromkeys(self._envoy.rejected_values())
-        for value in sorted(values.keys() - self._logged_values):
+        values, logs = dict.fromkeys(self._envoy.rejected_values()), dict.fromkeys(self._envoy.rejected_logs())
+        for value in sorted({*values, *logs} - self._logged_values):
             self._log.error(
                 "Envoy's configuration has an invalid value proxy={id}: {detail}", id=self._id, detail=value
             )
-        self._logged_values = {*values}
+        self._logged_values = {*values, *logs}
         rejected = (FAULT, "Envoy has rejected a part of its configuration") if self._envoy.has_rejected() else None
         failure = self._failure or rejected
-        if named := [*self._denied, *values, *self._skipped]:
-            failure = FAULT, "; ".join([failure[1], *named] if failure else named)[:_REPORTED_CHARACTERS_MAX]
+        if named := [*self._denied, *values, *logs, *self._skipped]:
+            cause = FAULT if failure or self._denied or values else EXTENSION
+            failure = cause, "; ".join([failure[1], *named] if failure else named)[:_REPORTED_CHARACTERS_MAX]
         if self._is_stopped or failure is None:
             self._entrance.forget(self)
         else:

@@ -31,7 +31,9 @@ ENTRANCES = (CONNECTIONS, HTTP, RPC, DNS, RECURSORS, SIGNING, LOGINS, PROXIES, C
 LIMIT, SETTING, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT = "limit", "setting", "token", "files", "route", "fault"
 #: The agent gets more than it can do; see L{txconsul.metrics.overload}.
 OVERLOAD = "overload"
-CAUSES = (OVERLOAD, LIMIT, SETTING, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT)
+#: A proxy serves its traffic, but without an optional extension.
+EXTENSION = "extension"
+CAUSES = (OVERLOAD, EXTENSION, LIMIT, SETTING, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT)
 #: The code in the report of a client agent. Its name is a L{EntranceFailure.kind}, and its figure the percentage.
 FAILING_REQUESTS = "failing-requests"
 FAILURE_KINDS = frozenset(f"{entrance}.{cause}" for entrance in ENTRANCES for cause in CAUSES)

@@ -20,6 +20,7 @@ from txconsul.metrics.jobs import public_text
 from txconsul.records.operator.entrances import (
     CONNECTIONS,
     DNS,
+    EXTENSION,
     FAULT,
     HTTP,
     LIMIT,
@@ -126,7 +127,7 @@ async def _try_recursors(dns: DNSServer) -> Sequence[EntranceFailure]:
 def _readable(failure: EntranceFailure, authorizer: Authorizer) -> EntranceFailure:
     """Remove the secrets from an error. Hide it if it may have names that a token may not read."""
     failure = replace(failure, error=public_text(failure.error))
-    if failure.cause not in (FAULT, NO_ROUTE) or failure.entrance in (RECURSORS, SIGNING):
+    if failure.cause not in (FAULT, NO_ROUTE, EXTENSION) or failure.entrance in (RECURSORS, SIGNING):
         return failure
     if failure.entrance == LOGINS:
         missing = "" if authorizer.may("read", "acl") else "acl:read"

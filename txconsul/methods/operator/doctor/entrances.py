@@ -25,6 +25,7 @@ from txconsul.records.operator.entrances import (
     CHECKS,
     CONNECTIONS,
     DNS,
+    EXTENSION,
     FAILING_REQUESTS,
     FAILURE_KINDS,
     FAULT,
@@ -86,6 +87,10 @@ _CAUSES = {
     NO_FILES: (
         "the agent has no file descriptors left for them",
         "Stop the client that holds the connections, or raise the agent's limit of open files and restart it.",
+    ),
+    EXTENSION: (
+        "the proxies run without an optional extension",
+        "Correct or remove the extension that the error names. The log there has the reason.",
     ),
     NO_ROUTE: (
         "an upstream needs a mesh gateway, proxy or datacenter that does not exist",
@@ -154,7 +159,7 @@ def _failing_requests(
         cause=f"{what} fail at {names}{why}. {evidence}",
         action=advice.format(command=command),
         commands=(command,) if cause == OWN_TOKEN else (),
-        severity=CRITICAL if is_most and cause not in (SETTING, OVERLOAD) else WARNING,
+        severity=CRITICAL if is_most and cause not in (SETTING, OVERLOAD, EXTENSION) else WARNING,
         area=MESH if entrance == PROXIES else SERVERS if has_server else NODES,
         subject=only,
         nodes=tuple(nodes),
