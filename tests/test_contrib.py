@@ -43,13 +43,13 @@ class InstalledConfigurationTests(SynchronousTestCase):
         return load(agent_flags([f"-hcl={text}", "-bind=127.0.0.1"]))
 
     def test_unedited(self) -> None:
-        """It is refused, also for a server, with the error that the script expects."""
+        """The unedited C{agent.hcl} is refused, also for a server, with the error that the install script expects."""
         (expected,) = re.findall(r'output != \*"(.*)"\*', (CONTRIB / "install").read_text())
         for names in ((), ("server",)):
             self.assertIn(expected, str(self.assertRaises(ConfigurationError, self.load, *names)))
 
     def test_firstServer(self) -> None:
-        """Its comments have the settings of a secured cluster's first server."""
+        """The comments of C{agent.hcl} have the settings of a secured cluster's first server."""
         self.assertTrue(self.load("server", "secure").is_secured)
 
 
@@ -133,7 +133,7 @@ class ImageTests(SynchronousTestCase):
             self.assertRegex(commands, re.compile("^" + needed, re.MULTILINE))
 
     def test_entryPoint(self) -> None:
-        """It passes its arguments on unchanged, without the program's name."""
+        """The image's entry point passes its arguments on unchanged, without the program's name."""
         arguments = ["agent", "-hcl=ports { https = 8501 }", "-encrypt", "", "*"]
         for name in ([], ["consul"], ["txconsul"]):
             ended = run_in_image(self.directory, ["sh", str(CONTRIB / "docker-entrypoint.sh"), *name, *arguments])

@@ -213,7 +213,7 @@ class RunningTests(TestCase):
 
     @slow
     async def test_openRegistration(self) -> None:
-        """It ends with its own agent, not with another one, and returns at the next start."""
+        """An open registration ends with its own agent, not with another one, and returns at the next start."""
         directory = self.mktemp()
         agent, other = await self.start({**SERVER, "data_dir": directory}), await self.start(SERVER)
         async with Client(agent.addresses["http"][0]) as client, client.services.registered("web", 80, drain=0):

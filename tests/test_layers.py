@@ -270,7 +270,7 @@ class LayerTests(SynchronousTestCase):
         self.assertLessEqual(users, {"cli", "client", "demo", "embedding", "proxy", "testing"})
 
     def test_nothingImportsTheSimulation(self) -> None:
-        """It is not installed."""
+        """No other package imports the simulation, which is not installed."""
         users = {package(module) for module, target, _ in own_imports(True) if package(target) == "simulation"}
         self.assertEqual(users, {"simulation"})
 

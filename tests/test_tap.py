@@ -119,7 +119,7 @@ class OptionsTests(SynchronousTestCase):
         self.assertEqual(configuration.data_dir, "elsewhere")
 
     def test_webUI(self) -> None:
-        """It is on while only this machine can connect, unless a setting says otherwise. A reload agrees."""
+        """The web UI is on while only this machine can connect, unless a setting says otherwise. A reload agrees."""
         for arguments, url in (
             ([], "http://127.0.0.1:8500/ui/"),
             (["-client", "::1", "-ui-content-path", "/x"], "http://[::1]:8500/x/"),

@@ -34,5 +34,5 @@ class MemoryReleaseTests(SynchronousTestCase):
         self.assertEqual(len(release_times([0.04], 1000)), 3)
 
     def test_sometimesSlow(self):
-        """They go on if only those after a peak are slow."""
+        """Releases of memory go on if only those after a peak are slow."""
         self.assertGreater(release_times([0.04, 0.04, 0.001], 1000)[-1], 990)

@@ -51,7 +51,7 @@ class PreparedQueryTests(MeshTestCase):
         self.assertNotIn(LISTENER, envoy.received)
 
     def test_serverName(self) -> None:
-        """It is that of the query. A terminating gateway needs that of the service."""
+        """A query upstream's server name is that of the query, or that of the service behind a terminating gateway."""
         self.ask("POST", "query", {"Name": "q", "Service": {"Service": "db"}})
         envoy, _ = self.connect()
         self.healthy(envoy)

@@ -48,7 +48,7 @@ class FrameTests(BrowserTestCase):
         self.fill("Search dc1", text)
 
     def test_palette(self) -> None:
-        """It finds services, nodes, keys and pages, the best first, and says what it leaves out."""
+        """The search palette finds services, nodes, keys and pages, the best first, and says what it leaves out."""
         self.register("billing-api", node="rack-7")
         self.register("billing")
         keys = [f"apps/billing/limit-{number}" for number in range(9)] + ["<b>bold</b>"]

@@ -358,7 +358,7 @@ class SimpleTests(SynchronousTestCase):
         self.assertEqual(self.source.took(), ["b", "b"])
 
     def test_indexMeansNothing(self) -> None:
-        """Such a source has no blocking queries."""
+        """A type that is only fetched for requests has no blocking queries: the cache ignores the request's index."""
         self.assertTrue(self.source.ask(1.0, kind=SIMPLE, min_index=99).hit)
 
     def test_staleIfError(self) -> None:

@@ -302,7 +302,7 @@ class WatchTests(ClientTestCase):
         self.result(held.__aexit__(None, None, None))
 
     def test_permanentErrors(self) -> None:
-        """They are raised at once, although their status is 500."""
+        """Permanent errors of watches, locks and elections are raised at once, although their status is 500."""
 
         async def lead(lock: object) -> None:
             self.fail("elected")

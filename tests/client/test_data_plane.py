@@ -149,7 +149,7 @@ class StreamTests(DataPlaneTestCase):
         self.assertNoConnection("ACL not found", endpoint)
 
     def test_serversTokenRefused(self):
-        """Its callers get the next instance, and open connections stay."""
+        """If an instance's token is refused, its callers get the next instance, and open connections stay."""
         _, refusing = self.serve()
         first = self.call(endpoint := self.endpoint())
         self.delete_token("db")

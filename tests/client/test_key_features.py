@@ -80,7 +80,7 @@ class DisabledEventsTests(ClientTestCase):
     """The server keeps no events."""
 
     def test_error(self) -> None:
-        """That is not retried, although its status is 500. The error names the setting."""
+        """A request for disabled events is not retried, although its status is 500. The error names the setting."""
         with self.assertRaisesRegex(Unsupported, "kv_events"):
             self.result(anext(self.client.kv.events("")))
 

@@ -92,7 +92,7 @@ class LeadingSlashesTests(SynchronousTestCase):
         self.assertEqual(self.verdicts({"PathPrefix": "/v1/admin"}, *paths), {"allow"})
 
     def test_denialOfTwoSlashes(self):
-        """It also holds for escaped ones, since other frameworks do not merge them."""
+        """A denial of the prefix C{//} also holds for escaped slashes, since other frameworks do not merge them."""
         self.assertEqual(self.verdicts({"PathPrefix": "//"}, b"//a", b"/%2Fa"), {"deny"})
 
 

@@ -51,7 +51,7 @@ class ReleaseTests(OutageTestCase):
             self.result(lock.__aexit__(None, None, None))
 
     def test_free(self):
-        """They are free soon after the outage, without a lock delay."""
+        """A lock and a semaphore that were left during an outage are free soon after it, without a lock delay."""
         self.leave_in_outage(self.client.lock("jobs", ttl=60), self.client.semaphore("imports", 1, ttl=3600))
         self.cluster.start()
         self.cluster.advance(6)

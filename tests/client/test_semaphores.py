@@ -84,7 +84,7 @@ class SemaphoreTests(HolderTestCase):
         self.assertEqual((semaphore.is_held, self.keys("result")), (False, {"result": "1"}))
 
     def test_keys(self) -> None:
-        """They are those of Go's library."""
+        """A semaphore's keys are those of Go's library."""
         semaphore = self.client.semaphore("/pool/", 3, "me")
         self.hold(semaphore)
         session = semaphore.held_key()[1]
@@ -122,7 +122,7 @@ class SemaphoreTests(HolderTestCase):
         self.assertRaises(LockLost, self.result, first)
 
     def test_paused_holder(self) -> None:
-        """Its place is given to another one with a higher token, and it learns of the loss."""
+        """A paused holder's place is given to another one with a higher token, and it learns of the loss."""
         paused, waiting = self.client.semaphore("pool", 1), self.other.semaphore("pool", 1)
         first = self.hold(paused)
         self.hold(waiting)
@@ -145,7 +145,7 @@ class SemaphoreTests(HolderTestCase):
         self.assertEqual(self.inside, [waiting])
 
     def test_removed(self) -> None:
-        """It is lost at once if another client deletes one of its keys, or overwrites the list."""
+        """A semaphore is lost at once if another client deletes one of its keys, or overwrites the list of holders."""
         kv = self.other.kv
         for remove in (kv.delete, lambda key: kv.delete("pool/.lock"), lambda key: kv.put("pool/.lock", "?")):
             semaphore = self.client.semaphore("pool", 2)
@@ -158,7 +158,7 @@ class ValueTests(HolderTestCase):
     """C{set_value}."""
 
     def test_lock(self) -> None:
-        """It is the same acquisition afterwards. The next one starts with the first value."""
+        """C{set_value} keeps a lock's acquisition. The next acquisition starts with the first value."""
         lock = self.client.lock("jobs", "starting")
         held, token = self.hold(lock), lock.fencing_token
         self.result(lock.set_value("ready"))
@@ -284,7 +284,7 @@ class PermissionTests(HolderTestCase):
         return self.result(self.other.request("PUT", f"/v1/acl/{kind}", body=json.dumps(fields).encode())).json()
 
     def test_semaphore(self) -> None:
-        """Its own prefix is enough. Without the permission, it fails at once and leaves no session."""
+        """A semaphore needs permission only for its prefix. Without that, it fails at once and leaves no session."""
         semaphore = self.client.semaphore("pool", 2)
         held = self.hold(semaphore)
         self.result(semaphore.set_value("busy"))

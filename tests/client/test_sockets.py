@@ -104,7 +104,7 @@ class SocketTests(SynchronousTestCase):
 
     @slow
     def test_forgottenClient(self) -> None:
-        """Its connection is closed."""
+        """The connection of a client is closed when the client is garbage collected."""
         self.serve(OK, then_wait=True)
         BlockingClient(self.address, environment={}).request("GET", "/v1/a")
         gc.collect()

@@ -144,7 +144,7 @@ class DataclassTests(DecoderTestCase):
         )
 
     def test_manyUnknownKeys(self) -> None:
-        """They do not flood the log."""
+        """Many unknown keys do not flood the log."""
         decode(self.kind, {f"other/{number}": "" for number in range(WARNINGS_MAX + 5)})
         self.assertEqual(self.warnings[WARNINGS_MAX:], ["configuration 'web/': 5 more keys match no field"])
 

@@ -187,7 +187,7 @@ class HashTests(SynchronousTestCase):
     """The hash of an entry."""
 
     def test_recorded(self) -> None:
-        """It is the same as Consul's."""
+        """The hash of each recorded config entry is the same as Consul's."""
         seen = set()
         for name in ("log_captured", "snapshot_records_captured"):
             for vector in load(name):

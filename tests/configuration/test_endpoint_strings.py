@@ -93,7 +93,7 @@ class EndpointStringTests(ConfigurationTestCase):
         self.assertIn("addresses.http has no effect", " ".join(loaded.warnings))
 
     def test_debugConfig(self) -> None:
-        """It has the endpoint strings without secrets, and the addresses for DNS by UDP."""
+        """C{DebugConfig} has the endpoint strings without secrets, and the addresses for DNS by UDP."""
         shown = debug_config(self.configure(http="haproxy:ssl:443:password=sesame", dns="systemd:INET:0"), "id")
         self.assertEqual(shown["HTTPAddrs"], ["haproxy:ssl:443:password=hidden"])
         self.assertEqual(shown["DNSAddrs"], ["systemd:domain=INET:index=0", "udp://127.0.0.1:8600"])

@@ -99,7 +99,7 @@ class SecuredSettingsTests(ConfigurationTestCase):
         self.assertNotIn("s3cret", error)
 
     def test_founder(self) -> None:
-        """It must be a server that can start alone."""
+        """The founder of a secured cluster must be a server that can start alone."""
         for flags, text in (
             (("-secure",), "requires 'server = true'"),
             (("-secure", "-dev"), "-dev is not possible"),

@@ -108,7 +108,7 @@ class ValidationTests(ConfigurationTestCase):
         self.assertRefused("transports.wan: custom: no certificate", "-server", "-transport=wan=custom")
 
     def test_brokenPlugin(self) -> None:
-        """It is named, without the secrets that its error repeats."""
+        """A broken transport plugin is named, without the secrets that its error repeats."""
         for network, cause in (
             (raising(KeyError("x")), "custom: the transport 'custom' failed with KeyError in network at "),
             (raising(SystemExit(0)), "custom: the transport 'custom' failed with SystemExit"),
@@ -121,7 +121,7 @@ class ValidationTests(ConfigurationTestCase):
             self.assertRefused(cause, flag, network=network)
 
     def test_missingFiles(self) -> None:
-        """They may exist on the agent's machine, and do not hide other errors."""
+        """Missing files may exist on the agent's machine, and do not hide other errors."""
         hcl = 'tls { internal_rpc { cert_file = "no.pem" key_file = "no-key.pem" } }'
         self.assertRefused("no.pem", "-transport=lan=custom", hcl=hcl, only_here=True)
         self.assertRefused("own", "-transport=lan=custom", network=raising(FileNotFoundError("own")), only_here=True)

@@ -33,7 +33,7 @@ class StepComparisonTests(SynchronousTestCase):
     """One step."""
 
     def test_different(self) -> None:
-        """These results differ, whichever is the recorded one."""
+        """Results with another type, body, status, header or output differ, whichever is the recorded one."""
         bodies = [(1, 1.0), (1, True), (None, []), ({}, {"A": None}), ([1], [1, 1]), ([{"A": "a"}], [{"A": "b"}])]
         for one, other in (
             *(map(response, pair) for pair in bodies),

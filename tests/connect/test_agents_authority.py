@@ -62,7 +62,7 @@ class AgentsAuthorityTests(SynchronousTestCase):
             self.assertIn("expired or is not yet valid", self.problem(certificate, now=now))
 
     def test_otherAuthority(self):
-        """It does not help to send the real root too, or to sign it."""
+        """A certificate of another authority is refused, even if the real root is sent too, or is signed by it."""
         other = self.found()
         root = other.authority.roots[0]
         link = authority.link(self.first_root, root, other.private_key, NOW, self.entropy)

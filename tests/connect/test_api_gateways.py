@@ -141,7 +141,7 @@ class BindingTests(SynchronousTestCase):
         self.assertEqual({*self.state.get("bound-api-gateway", "gw").services}, {"db"})
 
     def test_gatewayGoes(self) -> None:
-        """Its bound entry is deleted with it, and its routes report this."""
+        """The bound entry of a gateway is deleted with it, and its routes report this."""
         self.state.write(gateway(), http_route("r", "gw"))
         self.state.delete("api-gateway", "gw")
         self.assertIsNone(self.state.get("bound-api-gateway", "gw"))

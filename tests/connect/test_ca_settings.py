@@ -44,7 +44,10 @@ class SettingsTests(SynchronousTestCase):
             self.assertEqual(AuthoritySettings.read({"CSRMaxPerSecond": rate}).csr_max_per_second, 0)
 
     def test_skipValidate(self) -> None:
-        """It lifts the limits of lifetimes and keys. Certificates still need a lifetime, and new keys a safe size."""
+        """
+        C{SkipValidate} lifts the limits of lifetimes and keys. Certificates still need a lifetime, and new keys a safe
+        size.
+        """
         loose = {"LeafCertTTL": "1m", "IntermediateCertTTL": "2m", "PrivateKeyType": "EC"}
         self.assertRaises(BadCASettings, settings_for, "consul", loose)
         settings = settings_for("consul", {**loose, "SkipValidate": True})

@@ -82,7 +82,7 @@ class CertificateTests(SynchronousTestCase):
             self.assertIn(words, str(caught.exception))
 
     def test_half(self) -> None:
-        """It is renewed after half its lifetime."""
+        """An intermediate certificate is due for renewal after half its lifetime."""
         made = read_certificate(signed())
         self.assertEqual(
             [is_past_half_life(made, NOW + minutes * 60) for minutes in (0, 28, 29, 60)], [False, False, True, True]

@@ -76,7 +76,7 @@ class KeyPairTests(SynchronousTestCase):
         self.refused(certificate(key=small), key, "key length must be at least 2048 bits")
 
     def test_nameless(self) -> None:
-        """It needs a host name."""
+        """The certificate of a key pair needs a valid host name."""
         self.refused(certificate(""), shown(OWN), 'host "" must be a valid DNS hostname')
         self.refused(certificate("a..b"), shown(OWN), 'host "a..b" must be a valid DNS hostname')
 

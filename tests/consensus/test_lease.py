@@ -12,7 +12,7 @@ from txconsul.consensus.status import ConsensusStatus
 
 class LeaseTests(SynchronousTestCase):
     def test_hasLease(self) -> None:
-        """It needs both the leadership and a valid lease."""
+        """C{has_lease} needs both the leadership and a valid lease."""
         for leads, is_valid in product((False, True), repeat=2):
             status = Mock(is_leader=leads, core=Mock(lease_valid=Mock(return_value=is_valid)))
             self.assertIs(ConsensusStatus.has_lease(status), leads and is_valid)

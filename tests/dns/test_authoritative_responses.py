@@ -423,7 +423,7 @@ class ParentTests(SynchronousTestCase):
                 parent = parent.partition(".")[2]
 
     def test_noRecords(self) -> None:
-        """Such a name has no records, and the SOA record of its own domain."""
+        """A name that only has names below it gets no records, and the SOA record of its own domain."""
         for name in ("", "service.", "query.", "connect.", "ingress.", "virtual.east.", "peer.", "node.east.peer."):
             for domain in ("consul", "ALT.test"):
                 message = self.asking.ask(name + domain)
@@ -452,7 +452,7 @@ class TTLTests(SynchronousTestCase):
     """Each record has the TTL of the node or service that it is about."""
 
     def test_kinds(self) -> None:
-        """Also PTR records and virtual addresses, and whatever the letter case of the setting is."""
+        """PTR records and virtual addresses get the configured TTLs too, whatever the letter case of the setting is."""
         asking = Asking(node_ttl=7, service_ttl={"Web": 9, "DB*": 11})
         entry = SystemMetadataEntry(key="virtual-ips", value="true")
         asking.served.call("SystemMetadata.Apply", SystemMetadataRequest(datacenter="dc1", op="upsert", entry=entry))

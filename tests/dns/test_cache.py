@@ -32,7 +32,9 @@ class SharingTests(SynchronousTestCase):
     """Queries that differ in more than their ID."""
 
     def test_caseAndCookies(self) -> None:
-        """They need no new read, and each gets the records that a new server would give it."""
+        """
+        Queries that differ in case and cookies need no new read, and get the records that a new server would give.
+        """
         rng = Random(1)
         for settings in ({}, {"disable_compression": True}):
             asking, fresh = many(3, **settings), many(3, **settings)
@@ -87,7 +89,7 @@ class AddressTests(SynchronousTestCase):
     """Responses that are joined from bytes."""
 
     def test_asFromRecords(self) -> None:
-        """They have the same header and size as those that are made from records, whatever limits there are."""
+        """Responses joined from bytes have the same header and size as those made from records, whatever the limits."""
         long_tag = ".".join(["t" * 60] * 3)
         for settings in ({}, {"disable_compression": True}, {"a_record_limit": 2}, {"udp_answer_limit": 0}):
             asking = Asking(enable_truncate=True, **settings)
@@ -146,7 +148,7 @@ class FollowedViewTests(SynchronousTestCase):
     """Addresses are valid as long as their view."""
 
     def test_dropped(self) -> None:
-        """They need no watch. A dropped view ends them at once, although it is still in memory."""
+        """Cached addresses need no watch. A dropped view ends them at once, although it is still in memory."""
         asking = many(3)
         served = asking.served
         for touched in ({("service", "many")}, None):

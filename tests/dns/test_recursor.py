@@ -92,7 +92,7 @@ class SkippingTests(_RecursorsTestCase):
         self.assertIn("192.0.2.1:53 (UDP) responds to no query and no probe", self.warnings[0])
 
     def test_back(self) -> None:
-        """It answers the first query after its return, also slowly if it responds to a probe."""
+        """A skipped recursor answers the first query after its return, also slowly if it responds to a probe."""
         self.silence_first()
         self.delays[FIRST] = lambda asked: 1.0 if asked.name[-1] == b"corp" else 0.0
         self.assertEqual(self.answered_by("db.corp", 1.2), 1)
@@ -119,7 +119,9 @@ class SkippingTests(_RecursorsTestCase):
         self.assertEqual((self.answered_by("web.corp", 0.7), self.warnings), (1, []))
 
     def test_firstInternalName(self) -> None:
-        """Such a recursor also answers the first name of its zone, although no probe has had a response."""
+        """
+        A recursor only for its own zone answers the first name of that zone, although no probe has had a response.
+        """
         self.silence_first()
         self.delays[FIRST] = only_corp(0.1)
         self.assertEqual(self.answered_by("db.corp", 0.3), 1)

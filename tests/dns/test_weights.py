@@ -188,18 +188,18 @@ class ZeroTests(SynchronousTestCase):
         return sorted(data_of(self.asking.ask(WEB, kind).answer))
 
     def test_leftOut(self):
-        """It is left out, although the answer has room."""
+        """An instance with weight 0 is left out, although the answer has room."""
         add(self.asking, "main", MAIN, 1)
         self.assertEqual((self.found(), self.found("ANY")), ([MAIN], [MAIN]))
 
     def test_all(self):
-        """It stays if all others have weight 0 too, or are critical."""
+        """An instance with weight 0 stays if all others have weight 0 too, or are critical."""
         add(self.asking, "main", MAIN, 1, 0, status="warning")
         add(self.asking, "third", "10.0.0.3", 1, status="critical")
         self.assertEqual(self.found(), [MAIN, CANARY])
 
     def test_otherFamily(self):
-        """It stays if the others cannot answer the query type."""
+        """An instance with weight 0 stays if the others cannot answer the query type."""
         add(self.asking, "main", "2001:db8::1", 1)
         self.assertEqual(self.found(), [CANARY])
 
@@ -209,7 +209,7 @@ class ZeroTests(SynchronousTestCase):
         self.assertEqual(self.found(), ["main.example."])
 
     def test_srv(self):
-        """It keeps its SRV record."""
+        """An instance with weight 0 keeps its SRV record."""
         add(self.asking, "main", MAIN, 1)
         self.assertEqual(len(self.found("SRV")), 2)
 

@@ -110,7 +110,7 @@ class ViewsTests(SynchronousTestCase):
         self.assertEqual(made, [1])
 
     def test_requestsWithMetadataAreNotKept(self) -> None:
-        """They are answered as without views."""
+        """Requests that filter by node metadata are answered without a view."""
         self.register("n1", "web", "passing")
         request = replace(health(), node_meta_filters={"a": "b"})
         answer = self.call("Health.ServiceNodes", request)
@@ -244,7 +244,7 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(len(self.views), 1)
 
     def test_otherViewsStayAmongMany(self) -> None:
-        """They also stay if the write drops its views in several steps."""
+        """Views that a write does not change stay, also if the write drops its views in several steps."""
         other = self.read("Health.ServiceNodes", health("db"), ALLOW_ALL)[2]
         for number in range(3 * WOKEN_AT_ONCE):
             self.read("Health.ServiceNodes", replace(health(), service_tags=(str(number),)), ALLOW_ALL)

@@ -114,7 +114,7 @@ class HeldQueryTests(_RoutingTestCase):
         self.served.clock.pump([1] * 30)
 
     def test_repeated(self):
-        """It is repeated for as long as it may wait."""
+        """A blocking query that waited for a leader is repeated for as long as it may wait."""
         self.errors.clear()
         self.door.leader_changed()
         self.assertEqual(self.successResultOf(self.response).value, "forwarded")

@@ -180,7 +180,7 @@ class SharingTests(EndpointTestCase):
             self.assertEqual(self.runs, runs)
 
     def test_ownFlag(self):
-        """That one response was filtered does not stay with the token."""
+        """A token is not left marked as filtered after one of its responses was filtered."""
         token = permitted()
         endpoint = SimpleNamespace(of_peer=False, view_index=None)
         endpoint.function = lambda store, request, authorizer: (1, authorizer.filter_readable([1], lambda *_: False))

@@ -91,7 +91,7 @@ class TransferTests(SynchronousTestCase):
     """Writes that a leader refuses while it tries to transfer its leadership."""
 
     def test_sameLeader(self) -> None:
-        """Such a write is repeated although the leader does not change."""
+        """A write that was refused during a leadership transfer is repeated although the leader does not change."""
         served = Served()
         patcher = self.patch(served.consensus, "propose", lambda data, record: fail(NoLeader()))
         done = served.call("KVS.Apply", PUT)

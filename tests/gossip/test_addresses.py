@@ -73,7 +73,7 @@ class AddressTests(SynchronousTestCase):
     """Distinguishing IP addresses and names."""
 
     def test_spellings(self) -> None:
-        """They have one canonical form, without a zone; IPv4 in IPv6 is IPv4."""
+        """IP addresses have one canonical form, without a zone; IPv4 in IPv6 is IPv4."""
         self.assertEqual(address_of("FD00:0:0::1"), "fd00::1")
         self.assertEqual(address_of("fe80::1%eth0"), "fe80::1")
         self.assertEqual(address_of("::ffff:10.0.0.1"), "10.0.0.1")

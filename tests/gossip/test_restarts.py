@@ -133,7 +133,7 @@ class RestartTests(SynchronousTestCase):
         self.assertAlive()
 
     def test_withoutFileAfterCrash(self) -> None:
-        """Its new run then also replaces one that still counts as alive."""
+        """The new run of a node that crashed and lost its file replaces a run that still counts as alive."""
         self.suspect(1_000_000)
         self.clock.advance(2)
         self.kill()

@@ -19,7 +19,9 @@ class SecureTransport(Transport):
 
 class SlowResponseTests(Case):
     def test_firstRequest(self):
-        """It may wait or stream for long: with TLS or not, as the last request or not, and in whichever pieces."""
+        """
+        A first request may wait or stream for long: with TLS or not, as the last one or not, and in whichever pieces.
+        """
         endings = ((b"1.1", b"keep-alive"), (b"1.1", b"close"), (b"1.0", b"close"))
         wrong = []
         for case in product((Transport, SecureTransport), (b"/wait", b"/stream"), endings, (0, 9, -1)):

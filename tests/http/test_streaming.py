@@ -215,7 +215,7 @@ class EndingTests(Case):
         self.assertTrue(transport.disconnecting)
 
     def test_halfClosedForLong(self) -> None:
-        """It gets no answers to long blocking queries, because it may have disconnected."""
+        """A half-closed client gets no answers to long blocking queries, because it may have disconnected."""
         protocol, transport = self.open()
         protocol.dataReceived(get(b"/wait"))
         protocol.readConnectionLost()

@@ -76,5 +76,5 @@ class WebSocketTests(AgentTestCase):
         self.assertEchoes("factory")
 
     def test_upgrade(self) -> None:
-        """That also holds if Autobahn takes the connection over from twisted.web."""
+        """A WebSocket message is answered if Autobahn takes the connection over from twisted.web."""
         self.assertEchoes("upgrade")

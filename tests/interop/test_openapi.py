@@ -101,7 +101,9 @@ class SampleTests(SynchronousTestCase):
         self.check([each for each in (*SAMPLES, *SINGLE_SERVER_SAMPLES) if each.status != 405])
 
     def test_secured(self) -> None:
-        """So do the routes of secured clusters, whose samples are refused elsewhere, and that of the UI."""
+        """
+        The routes of secured clusters, whose samples are refused elsewhere, and that of the UI match the document.
+        """
         self.start(is_secured=True)
         self.check(SECURED_SAMPLES)
 

@@ -53,7 +53,7 @@ class CopiedKeysTests(MovingTestCase):
         self.cluster.until(lambda: not self.has("kv/g/a"), 10)
 
     def test_rebuiltAndPromoted(self):
-        """They also stay when it becomes the primary again, until the confirmation."""
+        """Copied keys stay when their rebuilt source becomes the primary again, until the confirmation."""
         self.rebuild()
         self.set_primary("dc1", self.primary, self.secondary)
         self.assertEqual((self.has("kv/g/a"), self.paused()), (True, ["dc1"]))

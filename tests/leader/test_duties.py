@@ -164,7 +164,7 @@ class FeatureTests(SynchronousTestCase):
     """The state has the features that all servers support."""
 
     def test_once(self) -> None:
-        """They are written once, by the first leader."""
+        """The features that all servers support are written once, by the first leader."""
         served = Served()
         for _ in range(2):
             duty = FirstWrites(
@@ -211,7 +211,7 @@ class FirstEntriesTests(SynchronousTestCase):
         self.assertEqual(len(self.served.store.config_entries.list()), 3)
 
     def test_written(self) -> None:
-        """They are written in order, and do not replace changed ones."""
+        """The first config entries of a cluster are written in order, and not again by the next leader."""
         self.assertEqual(self.lead(), ["mesh", "proxy-defaults", "service-splitter"])
         index = self.served.store.config_entries.index
         self.lead()

@@ -99,7 +99,9 @@ class FirstPauseTests(JoiningTestCase):
             self.cluster.stop()
 
     def test_tokens(self):
-        """Its tokens are valid at all agents during the restarts and the pause, until the confirmation."""
+        """
+        A new secondary's own tokens are valid at all agents during the restarts and the pause, until the confirmation.
+        """
         for configuration in (REPLICATED, {"acl": acl(), **NO_MESH}):
             self.start_apart(3, 1, **configuration)
             secret = self.own_token()

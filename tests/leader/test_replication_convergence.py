@@ -208,8 +208,8 @@ class ConfigEntryTests(ConfigEntryTestCase):
     @slow
     def test_anyStates(self) -> None:
         """
-        Also an inconsistent state is copied, and only what the primary lacks is deleted. With the first seed, it has an
-        ingress gateway with the wrong protocol.
+        Any state of config entries is copied, even an inconsistent one, and only what the primary lacks is deleted.
+        With the first seed, the state has an ingress gateway with the wrong protocol.
         """
         for seed in (3232734051, *seeds("entry-replication", 150)):
             self.fill(seed)

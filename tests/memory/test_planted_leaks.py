@@ -27,7 +27,9 @@ def one_server() -> Churn:
 @slow
 class PlantedLeakTests(SynchronousTestCase):
     def test_leaks(self) -> None:
-        """It finds a cycle, a growing attribute, a module's variable, a timer, and a container above its limit."""
+        """
+        The leak search finds a cycle, a growing attribute, a module's variable, a timer, and an overfull container.
+        """
         self.patch(leak_search, "_SETTLING_SECONDS", 1)
         self.patch(leak_search, "LIMITS", {**leak_search.LIMITS, "CheckHistory.recent": 1})
         self.patch(query_template, "RENDERED_KEPT", [])

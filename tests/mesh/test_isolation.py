@@ -127,7 +127,7 @@ class PathTests(MeshTestCase):
         self.assertEqual(escaped, [])
 
     def test_apiGateway(self) -> None:
-        """It also merges slashes, so that they evade no rule."""
+        """An API gateway publishes only its routes' paths, and merges slashes so that they evade no rule."""
         gateway = self.cluster.gateway("api-gateway", "edge")
         self.cluster.allow("edge", "shop")
         listener = {"Name": "web", "Port": gateway.address.port, "Protocol": "http"}

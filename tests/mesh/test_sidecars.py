@@ -144,7 +144,7 @@ class ManualTests(MeshTestCase):
         self.assertEventuallyIn("Config.local_timeout_ms is not supported", lambda: cluster.agent.log)
 
     def test_terminatingGateway(self) -> None:
-        """It speaks HTTP/2 to the service, and applies its intentions."""
+        """The manual's terminating gateway speaks HTTP/2 to the service, and applies its intentions."""
         cluster = self.cluster
         cluster.write(*examples("gateways.md", "Terminating gateway").entries())
         permission = {"Action": "allow", "HTTP": {"PathExact": "/"}}

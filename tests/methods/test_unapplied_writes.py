@@ -220,7 +220,7 @@ class CustomizationTests(EndpointTestCase):
     """A config entry or a registration has Envoy's JSON, which a service's token may keep but not set."""
 
     def test_being_removed(self):
-        """It cannot be kept behind a command that removes it."""
+        """A service's token cannot keep Envoy's JSON in an entry while an unapplied command removes it."""
         upstreams = UpstreamConfiguration(defaults=UpstreamConfig(envoy_cluster_json='{"name":"x"}'))
         entry = ServiceConfigEntry(name="web", upstream_config=upstreams)
         stored = self.call("ConfigEntry.Apply", entry=entry)

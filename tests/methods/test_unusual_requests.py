@@ -64,7 +64,7 @@ class EventTests(EndpointTestCase):
         return self.call("Internal.EventFire", who, name="a", payload=payload)
 
     def test_other_name(self):
-        """That name needs a permission, too."""
+        """The name in an event's payload needs a permission, as the name in the request does."""
         payload = encode_new_spec(EventPayload(name="_rexec"))
         self.assertNeeds("event:write:a event:write:_rexec", lambda who: self.fire(who, payload))
 

@@ -88,7 +88,7 @@ class LastingTests(SynchronousTestCase):
         self.assertEqual(self.send(20, 1, 0), [100])
 
     def test_unexpectedError(self):
-        """Its text may quote a request, so it is not kept."""
+        """The text of an unexpected error is not kept, since it may quote a request."""
         self.send(6, 1, 0, error=KeyError("private"))
         self.assertEqual(self.entrances.failures()[0].error, "Internal error (KeyError); the log has its traceback")
 
@@ -109,7 +109,9 @@ class LastingTests(SynchronousTestCase):
         self.assertEqual([one.error for one in self.entrances.failures()], ["proxy a: one; proxy c: two"])
 
     def test_addressWithManyConnections(self):
-        """It is a noisy client if it holds many, and others are accepted."""
+        """
+        An address that is refused while others are accepted is no failure, unless its limit of connections is low.
+        """
         for maximum, accepted, is_found in ((200, "other", False), (200, "noisy", True), (2, "other", True)):
             clock = Clock()
             entrances = Entrances(clock.seconds)

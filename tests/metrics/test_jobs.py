@@ -40,7 +40,7 @@ class JobTests(SynchronousTestCase):
         self.assertEqual((self.after(86400).state, self.after().last_success), (WAITING, 0))
 
     def test_repeatedErrors(self) -> None:
-        """They count after the grace period, and end with a success, which keeps the last error."""
+        """A job's repeated errors count after the grace period, and end with a success, which keeps the last error."""
         self.job.failed("first")
         self.clock.advance(1)
         self.job.failed(OSError("second"))
@@ -66,7 +66,7 @@ class JobTests(SynchronousTestCase):
             self.assertEqual((self.after().state, other.status(0).state), (state, RETRYING))
 
     def test_singleError(self) -> None:
-        """It counts only if no success follows for long."""
+        """A job's single error counts only if no success follows for long."""
         self.job.failed("no leader")
         self.assertEqual([self.after(SINGLE_ERROR_SECONDS - 1).state, self.after(1).state], [RETRYING, FAILING])
 

@@ -125,7 +125,7 @@ class AgentReactorTests(SynchronousTestCase):
         self.assertEqual((self.calls, len(self.flushLoggedErrors(ZeroDivisionError))), (["timer", "end"], 2))
 
     def test_run(self) -> None:
-        """It serves sockets and calls from threads, and stops with its triggers."""
+        """The reactor serves sockets and calls from threads, and stops with its triggers."""
         network = DirectNetwork(self.reactor)
         port = self.successResultOf(network.listen("tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo)))
 

@@ -146,7 +146,7 @@ class SocketTests(TestCase):
     """The default network and the transport C{twisted}."""
 
     async def test_laterAddress(self):
-        """They get past an address that refuses."""
+        """A connection to a name gets past an address that refuses, in both networks."""
         self.patch(lookups, "IDLE_SECONDS", 0.01)
         self.patch(lookups, "look_up", lambda name: ["127.0.0.2", "127.0.0.1"])
         with socket.create_server(("127.0.0.1", 0)) as listener:

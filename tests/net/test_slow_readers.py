@@ -35,12 +35,12 @@ class WriteTimeoutTests(SynchronousTestCase):
         self.assertTrue(transport.disconnecting)
 
     def test_yamux(self) -> None:
-        """This holds for a multiplexed connection."""
+        """The write timeout of a multiplexed connection counts from the last progress."""
         clock = Clock()
         self.check(clock, Multiplex(clock, False))
 
     def test_frames(self) -> None:
-        """This holds for a connection with frames."""
+        """The write timeout of a connection with frames counts from the last progress."""
         clock = Clock()
         self.check(clock, FrameConnection(clock))
 

@@ -237,7 +237,7 @@ class PidFileTests(SynchronousTestCase):
     """The file with the process's number."""
 
     def test_writtenAndRemoved(self) -> None:
-        """It is there while the agent runs."""
+        """The PID file has the process's number until it is removed. A second removal is harmless."""
         path = Path(self.mktemp())
         file = PidFile(str(path))
         file.write()

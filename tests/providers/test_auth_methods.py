@@ -239,7 +239,7 @@ class ClaimTests(SynchronousTestCase):
 
     @given(st.recursive(st.none() | st.booleans() | st.floats(-1e9, 1e9) | st.text(), lambda x: st.lists(x)))
     def test_anything(self, value: Any) -> None:
-        """They are text, or refused."""
+        """Mapping any value of a claim gives only the configured names, or is refused as an invalid request."""
         for read in (map_claims, map_list_claims):
             try:
                 found = read({"a": value}, {"a": "x", "/a/0": "y"})

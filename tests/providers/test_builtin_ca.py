@@ -116,7 +116,7 @@ class BuiltinTests(SynchronousTestCase):
             self.failureResultOf(Deferred.fromCoroutine(wrong.root()), InvalidRequest)
 
     def test_capturedState(self) -> None:
-        """It finds the CA state of a real server by its id, and signs with its key."""
+        """The built-in CA finds the CA state of a real server by its ID, and signs with its key."""
         for vector in vectors.load("snapshot_records_captured"):
             data = vectors.data(vector)
             if data[0] == Command.CONNECT_CA_PROVIDER_STATE:

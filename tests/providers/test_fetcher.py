@@ -60,7 +60,7 @@ class FetcherTests(PeerCase):
             await self.settled()
 
     async def test_redirects(self) -> None:
-        """They are followed, also to another host, which does not get headers meant for the first one."""
+        """Redirects are followed, also to another host, which does not get headers meant for the first one."""
         first = await self.publish(a=moved("/b"), b=moved("/c", 307), c=page(b'{"d": 1}'))
         found = await self.fetched(f"http://{first}/a", method="POST", headers={"Authorization": "me"}, body=b"x")
         self.assertEqual(found, {"d": 1})

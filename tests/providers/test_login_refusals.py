@@ -154,7 +154,7 @@ class KubernetesTests(_ProviderTestCase):
         return KubernetesMethod({"Host": "a", "CACert": pem, "ServiceAccountJWT": "a.b.c", **settings}, self.context)
 
     def test_settings(self):
-        """It needs a CA, and a token that fits into a header."""
+        """The Kubernetes auth method needs a CA, and a token that fits into a header."""
         self.assertRefused("CACert is required", self.method, CACert="")
         for token in ("a.b", "a.b.\xe9", "a.b.c\0"):
             self.assertRefused("not a valid JWT", self.method, ServiceAccountJWT=token)

@@ -341,7 +341,10 @@ class FloodTests(OIDCTestCase):
         self.provider.paths.clear()
 
     def test_authURLs(self):
-        """They share one request to the provider, also if that fails. They write nothing, and displace no login."""
+        """
+        Many requests for an auth URL share one request to the provider, also if that fails. They write nothing, and
+        displace no login.
+        """
         for response, status in ((None, 200), ((503, {}), 500)):
             self.provider.responses[DISCOVERY] = response
             index = self.last_index

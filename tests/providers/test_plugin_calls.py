@@ -124,7 +124,7 @@ class UnhandledErrorTests(CallerCase):
         UnhandledErrors(self.clock).startService()
 
     def test_unhandledError(self) -> None:
-        """It is logged within a minute, although its Deferred is in a reference cycle."""
+        """An unhandled error is logged within a minute, although its Deferred is in a reference cycle."""
         gc.disable()
         self.addCleanup(gc.enable)
         cycle: list[object] = [fail(ZeroDivisionError())]
@@ -134,7 +134,7 @@ class UnhandledErrorTests(CallerCase):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_unhandledErrorInFrozenCycle(self) -> None:
-        """It is logged within a minute, and not again when it is freed."""
+        """An unhandled error in a frozen reference cycle is logged within a minute, and not again when it is freed."""
         cycle: list[object] = [fail(ZeroDivisionError())]
         cycle.append(cycle)
         freeze()
@@ -184,13 +184,13 @@ class NetworkTests(CallerCase):
         self.assertNotIn("hunter2", logged)
 
     def test_refusedConnection(self) -> None:
-        """It is no fault of the plugin."""
+        """A refused connection is not logged as a fault of the plugin."""
         proxy = network_proxy(Own(connect=lambda: fail(ConnectionRefusedError())), self.caller)
         self.failureResultOf(proxy.connect(), ConnectionRefusedError)
         self.assertEqual(len(self.events), 0)
 
     def test_portCannotStop(self) -> None:
-        """That does not interrupt the agent's stop."""
+        """A plugin's port that fails to stop does not interrupt the agent's stop."""
         proxy = network_proxy(Own(listen=lambda: Own(stopListening=crash)), self.caller)
         self.successResultOf(self.successResultOf(proxy.listen()).stopListening())
 

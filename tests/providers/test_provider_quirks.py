@@ -183,14 +183,14 @@ class KubernetesTests(QuirkTestCase):
         self.assertEqual(self.kubernetes(), "ada")
 
     def test_droppedRepeats(self):
-        """It is repeated only ten times, and the POST is not."""
+        """A GET whose connection is lost is repeated only ten times, and the POST is not repeated."""
         for path, requests in ((self.ACCOUNT, 11), (self.REVIEWS, 1)):
             self.switch(dropped=[path] * 20, paths=[])
             self.refused(self.kubernetes, "EOF")
             self.assertEqual(self.provider.paths.count(path), requests)
 
     def test_droppedLate(self):
-        """It is not repeated after the time of the login is over."""
+        """A GET whose connection is lost is not repeated after the time of the login is over."""
         self.switch(responses={self.REVIEWS: (429, b"later", "Retry-After: 28")}, dropped=[self.ACCOUNT] * 20)
         self.cluster.clock.callLater(1, self.provider.responses.clear)
         self.refused(self.kubernetes, "EOF")
@@ -239,7 +239,7 @@ class TokenTests(QuirkTestCase):
                 self.refused(login, "signature")
 
     def test_algorithms(self):
-        """Those in the provider's metadata are accepted, unless the auth method names its own."""
+        """The signing algorithms in the provider's metadata are accepted, unless the auth method names its own."""
         self.works(
             (self.key_set, self.discovery, self.browser),
             *(signing(rsa_key(), "PS384"), signing(KEY, "ES256"), signing(EDWARDS_KEY, "EdDSA")),

@@ -61,7 +61,7 @@ class EarlyCloseTests(SynchronousTestCase):
         self.assertEqual((self.program.value(), self.program.disconnecting), (b"hello", True))
 
     def test_releasedAfterAttempt(self) -> None:
-        """Such a connection is released only after the attempt, which may still admit it."""
+        """A connection that ends early is released only after the attempt to connect, which may still admit it."""
         self.relay.dataReceived(b"hello")
         self.relay.connectionLost()
         self.assertEqual(self.released, [])

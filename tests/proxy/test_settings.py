@@ -23,7 +23,7 @@ class UpstreamTests(SynchronousTestCase):
     """The flag C{-upstream}."""
 
     def test_read(self) -> None:
-        """It has a name, which may be that of a query, optionally an address, and a port."""
+        """C{-upstream} has a name, which may be that of a query, optionally an address, and a port."""
         for text, upstream in (
             ("db:8181", UpstreamPort("db", 8181)),
             ("db.service:127.0.0.9:0x10", UpstreamPort("db", 16, "127.0.0.9")),

@@ -164,7 +164,7 @@ class AdditionTests(SynchronousTestCase):
         ])  # fmt: skip
 
     def test_noMajority(self) -> None:
-        """This is refused if no majority of the voters would remain."""
+        """Replacing the server at the same address is refused if no majority of the voters would remain."""
         with self.assertRaises(TooManyRemovals):
             addition(group("ab"), "d", "b:8300")
 

@@ -31,13 +31,13 @@ class StandbyRemovalTests(SynchronousTestCase):
         return [change.id for change in standby_removals(configuration, known.values(), health, SETTINGS, ())]
 
     def test_zoneWorks(self):
-        """It is removed if that voter reports."""
+        """A failed standby is removed if the voter of its zone reports."""
         self.assertEqual(self.removed("a1 b1 c1", "a1 b1 c1"), ["c2"])
 
     def test_zoneLost(self):
-        """It stays if that voter has stopped reporting."""
+        """A failed standby stays if the voter of its zone has stopped reporting."""
         self.assertEqual(self.removed("a1 b1 c1 c2", "a1 b1"), [])
 
     def test_newLeader(self):
-        """It stays if that voter has never reported to this leader."""
+        """A failed standby stays if the voter of its zone has never reported to this leader."""
         self.assertEqual(self.removed("a1 b1"), [])

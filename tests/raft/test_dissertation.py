@@ -107,7 +107,7 @@ class MembershipTests(SynchronousTestCase):
         self.assertEqual({each.leader for each in answers(core)}, {"a:8300"})
 
     def test_leaderOutsideTheGroupStepsDown(self) -> None:
-        """It steps down once it has committed that configuration, and is no candidate after that. Raft 6"""
+        """A leader that removes itself steps down once that is committed, and is no candidate afterwards. Raft 6"""
         core = self.committed()
         index = core.remove_server("a", 10.0)
         store(core)

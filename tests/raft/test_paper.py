@@ -106,7 +106,7 @@ class ElectionTests(SynchronousTestCase):
         self.assertIs(core.role, Role.CANDIDATE)
 
     def test_candidateIncrementsTermAndVotesForItself(self) -> None:
-        """It increments its term, votes for itself, and asks each of the others. Raft 5.2"""
+        """A candidate increments its term, votes for itself, and asks each of the others. Raft 5.2"""
         core = member(1)
         core.wake(10.0)
         core.take_output()
@@ -260,7 +260,7 @@ class ReplicationTests(SynchronousTestCase):
         self.assertEqual(core.commit_index, 2)
 
     def test_commitsAllBefore(self) -> None:
-        """This also commits all preceding entries, those of earlier leaders included. Raft 5.3"""
+        """Committing an entry also commits all preceding entries, those of earlier leaders included. Raft 5.3"""
         core = leader(1, 1, 1)
         acknowledge(core, "b", 4)
         self.assertIn(Commit(4), core.take_output())

@@ -27,7 +27,7 @@ class WindowTests(SynchronousTestCase):
     """L{SendWindow}."""
 
     def test_links(self):
-        """It fills each link but not its queue, also when the link changes."""
+        """The send window fills each link but not its queue, also when the link changes."""
         window = SendWindow()
         for link in ((1000, 0.001), (2, 0.3), (100, 0.3), (1, 0.01), (20, 0.04), (20, 0.6)):
             share, wait = transfer(window, *link)

@@ -122,7 +122,7 @@ class SignalTests(ProcessTestCase):
         self.stopped(process)
 
     def test_goneWhileWaiting(self) -> None:
-        """It is no error if a client disconnects during its blocking query."""
+        """A client that disconnects during its blocking query causes no error in the log."""
         process = self.started()
         links = [self.blocked() for _ in range(5)]
         for link in links:

@@ -34,7 +34,9 @@ class SignalTests(ProcessTestCase):
         )
 
     def test_harmless(self):
-        """They take effect during the start and afterwards, and do not disturb the stop."""
+        """
+        Signals that do not stop the agent take effect during the start and afterwards, and do not disturb the stop.
+        """
         for program in PROGRAMS:
             process = self.run_after(AT_START.format([*map(int, HARMLESS)]), program)
             self.wait_until_it_serves(process)

@@ -55,7 +55,7 @@ class TwistTests(ProcessTestCase):
             self.assertFalse(os.path.exists(self.socket_path))
 
     def test_blockedLog(self) -> None:
-        """It serves although twist's log, or C{log_file}, is a full pipe."""
+        """The agent serves although twist's log, or C{log_file}, is a full pipe."""
         pipe = self.directory / "pipe.log"
         os.mkfifo(pipe)
         descriptor = os.open(pipe, os.O_RDWR | os.O_NONBLOCK)

@@ -36,7 +36,7 @@ class GatewayTests(SynchronousTestCase):
     """A gateway links the service."""
 
     def test_allInMesh(self):
-        """It is left out if each instance is native or has a proxy."""
+        """A gateway that links a service is left out if each instance is native or has a proxy."""
         for name, (own, instances) in {
             "sidecars": ([proxy("a", "api1"), proxy("b", "api1")], [A1, B1]),
             "native": ([A1], [A1]),
@@ -47,7 +47,7 @@ class GatewayTests(SynchronousTestCase):
             self.assertFalse(has_gateway(own, instances), name)
 
     def test_notAll(self):
-        """It stays unless that is certain."""
+        """A gateway that links a service stays unless each instance is certainly native or has a proxy."""
         for name, (own, instances) in {
             "no instances": ([], []),
             "no proxy": ([], [A1]),

@@ -30,7 +30,9 @@ class PlainDataTests(ProcessTestCase):
         self.compare(server, [one for one in read_requests(release) if one.get("after_restore", True)])
 
     def test_killed(self) -> None:
-        """It starts on the data of a killed server, which has objects both in a Raft snapshot and in the later log."""
+        """
+        A server starts on the data of a killed release, which has objects in a Raft snapshot and in the later log.
+        """
         unpack(DATA / "killed-0.1.0.tar.gz", self.data)
         self.started(kv_events={"enabled": True, "max_age": "876000h"}, server_rejoin_age_max="876000h")
         for target, lines in json.loads((self.data / "answers.json").read_bytes()).items():

@@ -87,7 +87,7 @@ class PoolTests(WireCase):
         self.assertEqual(self.source(), first)
 
     def test_closed(self) -> None:
-        """It is closed with the first."""
+        """The second connection to a server is closed with the first."""
         self.crowd(CROWDED_CALLS)
         self.source()
         self.pool.disconnect(PEER)

@@ -142,7 +142,7 @@ class CallTests(FrameCase):
         self.failureResultOf(self.call("Test.Echo"), ServerUnreachable)
 
     def test_stoppingServer(self) -> None:
-        """It refuses new calls, and waits for pending ones."""
+        """A stopping server refuses new calls, and waits for pending ones."""
         waiting = self.call("Test.Wait")
         finished = Deferred.fromCoroutine(self.calling.finish(10.0))
         self.assertEqual(str(self.failureResultOf(self.call("Test.Echo"), RemoteError).value), "No cluster leader")
@@ -167,7 +167,7 @@ class CallTests(FrameCase):
         self.assertEqual((self.connections, self.pool.peers), (0, []))
 
     def test_silentServer(self) -> None:
-        """It is noticed within 40 seconds."""
+        """A call to a server that has become silent fails within about 40 seconds."""
         waiting = self.call("Test.Wait", timeout=1000.0)
         self.server.kill(silent=True)
         self.until(lambda: waiting.called, 41.0)
@@ -200,7 +200,7 @@ class CallTests(FrameCase):
             self.assertGreater(self.pool.links[0].received_at, self.clock.seconds() - 1.0)
 
     def test_longReplies(self) -> None:
-        """They arrive completely, and a short reply does not wait for them."""
+        """Long replies arrive completely, and a short reply does not wait for them."""
         long = [self.send("Test.Long"), self.send("Test.Large", b"%d" % PIECES)]
         made_before_short = self.send("Test.Echo").addCallback(lambda _: self.pieces_made)
         self.until(lambda: all(response.called for response in long))
@@ -263,7 +263,7 @@ class TurnTests(FrameCase):
         self.assertEqual([*map(self.successResultOf, reads)], [b"%d" % number for number in range(100)])
 
     def test_cancelledInQueue(self) -> None:
-        """Such a call does not run."""
+        """A call that is cancelled while it is in the queue does not run."""
         calls = b"".join([frame(frames.CALL, number, b"Test.Read %d" % number) for number in range(20)])
         self.connect().send(calls + frame(frames.CANCEL, 19))
         self.settle()
@@ -350,7 +350,7 @@ class FaultyClientTests(FrameCase):
         self.assertEqual(self.calling.unread.taken, 0)
 
     def test_neverReads(self) -> None:
-        """Its connection is closed."""
+        """The connection of a client that never reads is closed."""
         client = self.connect()
         transport: Any = client.transport
         transport.pauseProducing()

@@ -79,7 +79,7 @@ class SetupConnectionTests(SynchronousTestCase):
         self.assertEqual((self.server.connections, self.clock.getDelayedCalls()), (set(), []))
 
     def test_falseServer(self):
-        """It gets no byte inside TLS, although it presents the real root."""
+        """A false server gets no byte inside TLS, although it presents the real root."""
         inside = []
         self.patch(server._SetupConnection, "dataReceived", lambda connection, data: inside.append(data))
         for identity, cause in (

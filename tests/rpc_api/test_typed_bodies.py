@@ -75,7 +75,7 @@ class BodyTests(SynchronousTestCase):
             self.assertEqual(typed_msgpack.decoder(shape)(typed_msgpack.encode(shape, value)), value)
 
     def test_otherCollections(self) -> None:
-        """They are encoded like the maps and lists that they stand for."""
+        """Other collections, such as a mapping proxy and a range, are encoded like maps and lists."""
         shape = Shape(Kind.MAP, Shape(Kind.LIST, Shape(Kind.SCALAR, int, False), False), False)
         data = typed_msgpack.encode(shape, MappingProxyType({"a": range(2)}))
         self.assertEqual(typed_msgpack.decoder(shape)(data), {"a": (0, 1)})

@@ -204,7 +204,7 @@ class EventsTests(TestCase):
     """The example of docs/events.md follows the keys of a real server."""
 
     async def test_follow(self) -> None:
-        """It yields each change, in order."""
+        """The example C{follow} of C{docs/events.md} yields each change, in order."""
         page = ROOT / "docs" / "events.md"
         if not page.is_file():
             self.skipTest("there is no documentation beside the tests")

@@ -119,7 +119,7 @@ class FollowTests(SynchronousTestCase):
             self.assertEqual(self.job.status(0).state, "waiting")
 
     def test_cancelInPauseOrCallback(self):
-        """It can be cancelled during a pause, and by its own callback."""
+        """C{follow} can be cancelled during a pause, and by its own callback."""
         for failed in (None, lambda error: self.following.cancel()):
             self.start(failed=failed)
             self.query.errback(NoLeader())

@@ -62,7 +62,7 @@ class LargeStateTests(SynchronousTestCase):
         self.assertEqual([one.known.name for one in outputs if isinstance(one, NameConflict)], ["app-0", "app-1"])
 
     def test_ownEntryOfEarlierRun(self):
-        """It is refuted, although it differs only in its tags."""
+        """A node refutes its own entry of an earlier run in a large state, although only the tags differ."""
         me = self.node.swim.me
         self.log_of_join(replace(entry(SIZE), name="me", addr=me.addr, incarnation=me.incarnation))
         self.assertEqual(self.node.swim.me.incarnation, me.incarnation + 1)

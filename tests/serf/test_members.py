@@ -16,7 +16,7 @@ class ServersTests(SynchronousTestCase):
     """Each write of a global ACL object or config entry reads the servers."""
 
     def test_servers(self) -> None:
-        """They follow changes of roles and states, and are found without reading the other members."""
+        """The list of servers follows changes of roles and states, and is found without reading the other members."""
 
         def member(name: str, role: str) -> Member:
             return Member(name, bytes(4), 8301, {"role": role}, MemberStatus.ALIVE, bytes(6))

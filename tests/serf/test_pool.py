@@ -197,7 +197,7 @@ class MemberTests(SerfCase):
         self.assertEqual(pool.status("n2"), {MemberStatus.ALIVE})
 
     def test_prunedBeforeItsFailureIsKnown(self) -> None:
-        """Such a node is forgotten as soon as its failure is known."""
+        """A node that is pruned before its failure is known is forgotten as soon as it is known."""
         pool = self.pool(3)
         pool.kill("n2")
         node = pool.nodes["n1"]

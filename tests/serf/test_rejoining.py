@@ -166,7 +166,7 @@ class ServerTests(RuleTestCase):
         self.assertTrue(self.joins(server(99, ""), stored=["old"]))
 
     def test_unfinishedJoin(self):
-        """It takes in an empty server, but none with another ID."""
+        """A server with an unfinished join takes in an empty server, but none with another ID."""
         self.rule.has_unfinished_join = True
         self.assertEqual([self.joins(server(99, id)) for id in ("", "green")], [True, False])
 

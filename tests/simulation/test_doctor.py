@@ -67,7 +67,9 @@ class SampleTests(SynchronousTestCase):
 
     @long_search
     def test_thirdDatacenter(self):
-        """Its requests for a secondary fail, since that cannot check tokens without the primary."""
+        """
+        The doctor's rules hold if a third datacenter's requests fail at a secondary that cannot reach the primary.
+        """
         self.assertIsNone(simulate(seed_of("datacenters/one_way_link", 13), kind="doctor"))
 
 

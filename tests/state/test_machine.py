@@ -36,7 +36,7 @@ class MachineTests(SynchronousTestCase):
     """L{IStateMachine} over a store."""
 
     def test_interface(self) -> None:
-        """It provides the interface."""
+        """The state machine provides L{IStateMachine}."""
         verifyObject(IStateMachine, StateMachine())
 
     def test_bytesOrRecord(self) -> None:

@@ -89,7 +89,7 @@ class PeeringTests(SynchronousTestCase):
         self.refused(it.peering(name=""), "Missing Peering Name")
 
     def test_ends(self) -> None:
-        """It can only be deleted after it was marked, and not be written in between."""
+        """A peering can only be deleted after it was marked for deletion, and cannot be written in between."""
         it, peerings = self.it, self.it.store.peerings
         it.peering(
             secrets=SecretsWriteRequest(peer_id=ONE, generate_token=GenerateTokenSecret(establishment_secret="s"))

@@ -208,8 +208,8 @@ class CapturedTests(SynchronousTestCase):
 
     def test_archive(self) -> None:
         """
-        It is restored, read, and written again: the bytes are the same, except for the order of maps, which Go does not
-        define.
+        A real cluster's snapshot is restored, read, and written again: the bytes are the same, except for the order of
+        maps, which Go does not define.
         """
         (vector,) = load("snapshot_archive")
         with tarfile.open(fileobj=io.BytesIO(data(vector))) as archive:

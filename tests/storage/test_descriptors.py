@@ -43,7 +43,7 @@ class DescriptorTests(SynchronousTestCase):
         self.assertEqual([entry.index for entry in self.log.entries(1, 3, 1 << 20)], [1, 2])
 
     def test_readAfterCompaction(self):
-        """That also works after the segment of the last read was deleted."""
+        """An entry is read without a free descriptor, also after the segment of the last read was deleted."""
         self.log.entry(1)
         self.log.compact(1)
         self.free = 0

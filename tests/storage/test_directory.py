@@ -87,7 +87,7 @@ class DataDirectoryTests(SynchronousTestCase):
         self.assertEqual(os.listdir(self.path), ["raft"])
 
     def test_directoryOfConsulsClient(self) -> None:
-        """That of a client agent is used, with a warning at the first start."""
+        """The data directory of a Consul client agent is used, with a warning at the first start."""
         events = []
         self.patch(directory, "_log", Logger(observer=events.append))
         (self.path / "serf").mkdir(parents=True)

@@ -117,7 +117,7 @@ class SetAsideTests(SynchronousTestCase):
             self.assertEqual(self.start({5, 8}, range(1, 9), name), [])
 
     def test_needed(self) -> None:
-        """It is needed if an entry is missing, or is of another term."""
+        """A damaged snapshot is needed, and stops the start, if an entry of the log is missing or of another term."""
         for damaged, log_indexes in (({8}, range(7, 12)), ({8}, range(1, 8)), ({8}, range(0)), ({5, 8}, range(2, 12))):
             for name in ("meta.json", "state.bin"):
                 self.assertRaises(Corrupt, self.start, damaged, log_indexes, name)

@@ -463,7 +463,7 @@ class ExchangeTests(NodeCase):
         self.assertIsInstance(self.node.serve(request, self.now), PushPull)
 
     def test_fails(self) -> None:
-        """It fails without a response, with another response, or with a refusal."""
+        """A state exchange fails without a response, with another response, or with a refusal."""
         for act in (
             lambda number: self.node.failed(number, "connection refused", self.now),
             lambda number: self.node.answered(number, Ack(), self.now),

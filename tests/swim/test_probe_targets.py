@@ -60,7 +60,7 @@ class ProbeTargetTests(SynchronousTestCase):
         self.assertApproximates(self.share_of_new(300, 300), 0.5, 0.1)
 
     def test_manyNewMembers(self) -> None:
-        """They also get it if the pool outgrows the round's order."""
+        """New members get their share of the probes also if the pool outgrows the round's order."""
         self.assertApproximates(self.share_of_new(250, 750), 0.75, 0.1)
 
     def test_boundWhileOthersArrive(self) -> None:

@@ -58,7 +58,7 @@ class SelectorReactorTests(SynchronousTestCase):
         self.assertEqual(self.descriptor.calls, ["read", "write"])
 
     def test_removedMeanwhile(self) -> None:
-        """It gets no event after its removal in the same turn."""
+        """A descriptor gets no event after its removal in the same turn."""
         self.descriptor.doRead = lambda: self.reactor.removeWriter(self.descriptor)
         self.reactor.doIteration(0)
         self.assertEqual(self.descriptor.calls, [])

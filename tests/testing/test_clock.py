@@ -18,7 +18,7 @@ class ClockTests(SynchronousTestCase):
         self.seen: list[str] = []
 
     def test_provides(self) -> None:
-        """It is an L{IReactorTime}."""
+        """The test clock provides L{IReactorTime}."""
         verifyObject(IReactorTime, self.clock)
 
     def test_order(self) -> None:

@@ -108,7 +108,7 @@ class LoneServerTests(SynchronousTestCase):
         self.cluster.stop()
 
     def test_asked(self) -> None:
-        """It responds like any agent."""
+        """A server in memory responds like any agent."""
         self.assertEqual(self.server.ask("PUT", "/v1/kv/a", "1").text, "true")
         answer = self.server.ask("GET", "/v1/kv/a?raw")
         self.assertEqual((answer.status, answer.text), (200, "1"))
@@ -181,7 +181,7 @@ class LoneServerTests(SynchronousTestCase):
         self.assertEqual((self.server.is_up, self.server.failure is not None), (False, True))
 
     def test_wall(self) -> None:
-        """Its wall clock may be wrong."""
+        """The wall clock of a server in memory can be set wrong."""
         before = self.server.ask("GET", "/v1/status/leader").headers["date"]
         self.server.wall_offset = 86400
         self.cluster.advance(2)

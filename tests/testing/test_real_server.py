@@ -24,7 +24,7 @@ class TestServerTests(TestCase):
 
     @inlineCallbacks
     def test_asked(self) -> Any:
-        """It responds over HTTP and DNS, next to another one, until it is stopped."""
+        """A test server responds over HTTP and DNS, next to another one, until it is stopped."""
         server = yield TestServer(reactor).start()
         other = yield TestServer(reactor, {"datacenter": "east"}).start()
         self.addCleanup(other.stop)
@@ -53,7 +53,7 @@ class TestServerTests(TestCase):
 
     @inlineCallbacks
     def test_reset(self) -> Any:
-        """It is empty after a reset; a waiting client gets an answer, and indexes continue."""
+        """A test server is empty after a reset; a waiting client gets an answer, and indexes continue."""
         server = yield TestServer(reactor).start()
         self.addCleanup(server.stop)
         yield server.request("PUT", "/v1/kv/a", "1")
@@ -105,7 +105,7 @@ class TestServerTests(TestCase):
 
     @inlineCallbacks
     def test_startAgain(self) -> Any:
-        """It has its state and its ports when it is started again."""
+        """A test server has its state and its ports when it is started again."""
         server = yield TestServer(reactor).start()
         self.addCleanup(server.stop)
         yield server.request("PUT", "/v1/kv/a", "1")

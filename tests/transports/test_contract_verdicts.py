@@ -195,7 +195,7 @@ class VerdictTests(SynchronousTestCase):
         self.assertEqual(self.complaint(provider, ["rpc"], "test_forgottenConnections"), "")
 
     def test_forgottenPackets(self):
-        """It is not enough that new connections work."""
+        """A transport whose packets stop arriving fails the contract, although its new connections work."""
 
         class Network(WrappedNetwork):
             def datagrams(self, description, receiver):

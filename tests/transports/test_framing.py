@@ -94,7 +94,7 @@ class FramingTests(SynchronousTestCase):
         self.assertEqual((len(self.flushLoggedErrors(KeyError)), level.value), (1, 1))
 
     def test_notSecure(self) -> None:
-        """It is no secure network, even over one."""
+        """A framed network is no secure network, even over one."""
         alsoProvides(self.sender.below, ISecureNetwork)
         self.assertFalse(ISecureNetwork.providedBy(FramedNetwork(self.sender.below, self.sender.context)))
 

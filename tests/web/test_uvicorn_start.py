@@ -100,7 +100,7 @@ class ExposedApplicationTests(SynchronousTestCase):
         self.assertIs(self.make_server.call_args.args[0].app, self.app)
 
     def test_changedProtocol(self):
-        """That server uses h11, so this protocol is checked even if the mesh's server has another one."""
+        """The exposed port's server uses h11, so that protocol is checked even if the mesh's server has another one."""
 
         class Other:
             def __init__(self, config, server_state, app_state):

@@ -38,7 +38,7 @@ class SettingsTests(SynchronousTestCase):
                 self.assertEqual(found(listener, "flags"), flags)
 
     def test_invalidFormat(self) -> None:
-        """It is refused. If it is stored all the same, the default applies."""
+        """An invalid format of access logs is refused. If it is stored all the same, the default applies."""
         for logs, problem in (
             ({"text_format": "100%"}, "TextFormat has a %"),
             ({"text_format": "x" * 20_000}, "TextFormat is longer"),
@@ -113,7 +113,7 @@ class RejectionTests(SynchronousTestCase):
         return rejections
 
     def test_replacement(self) -> None:
-        """It equals the listener of a proxy without logs."""
+        """The replacement of a rejected listener equals the listener of a proxy without logs."""
         plain, logging = (configuration(sidecar(enabled)).resources[LISTENER] for enabled in (False, True))
         for name, listener in logging.items():
             search = LogSearch(listener)

@@ -59,7 +59,9 @@ class LabelTests(SynchronousTestCase):
         self.assertEqual([found.get(f"destination.{name}") for name in ("service", "custom_hash")], ["db", None])
 
     def test_listeners(self) -> None:
-        """So it is for the metrics of an upstream's listener, here and at a cluster peer."""
+        """
+        The metrics of an upstream's listener get labels: a datacenter for a local one, and a peer for a peered one.
+        """
         expected = {"service": "db", "namespace": "default", "partition": "default", "datacenter": "dc1"}
         name, found = split("tcp.upstream.db.default.default.dc1.downstream_cx_total")
         self.assertEqual(name, "tcp.upstream.downstream_cx_total")

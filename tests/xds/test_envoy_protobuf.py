@@ -114,7 +114,9 @@ class EncodeTests(SynchronousTestCase):
         self.assertRaises(TypeError, declare, "Cluster: 2 name")
 
     def test_prebuilt(self) -> None:
-        """Its bytes are used as they are, also for a type that no table has. A copy can be changed."""
+        """
+        The bytes of a prebuilt message are used as they are, also for a type that no table has. A copy can be changed.
+        """
         foreign = Prebuilt({"@type": "type.googleapis.com/other"}, b"\x08\x07")
         self.assertEqual(decode("Filter", encode("Filter", {"typed_config": foreign}))["typed_config"]["1"], 7)
         changed = deepcopy({"filters": [prebuilt("Filter", {"name": "a"})]})

@@ -227,7 +227,7 @@ class MeshTests(SynchronousTestCase):
         self.assertEqual(local["filters"][0]["name"], "envoy.filters.network.sni_cluster")
 
     def test_addresses(self) -> None:
-        """It listens on the configured addresses, without duplicates."""
+        """A mesh gateway listens on the configured addresses, without duplicates."""
         for config, wanted in (
             ({"envoy_mesh_gateway_bind_tagged_addresses": True}, ["default:10.0.0.9:8443", "wan:192.0.2.9:443"]),
             (

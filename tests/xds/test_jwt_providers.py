@@ -42,7 +42,7 @@ class ProviderTests(SynchronousTestCase):
     """One provider."""
 
     def test_durations(self) -> None:
-        """They keep their units and fractions."""
+        """The durations of a JWT provider keep their units and fractions."""
         there = generated(sidecar(remote(request_timeout_ms=500, cache_duration=3600 * SECOND)))
         (keys,) = found(there[LISTENER], "remote_jwks")
         self.assertEqual((keys["http_uri"]["timeout"], keys["cache_duration"]), ("0.500000000s", "3600s"))

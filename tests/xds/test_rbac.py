@@ -194,7 +194,7 @@ class RulesTests(SynchronousTestCase):
         self.assertEqual((accepted, passing), (names[-1:], names[-1:]))
 
     def test_missingHeader(self) -> None:
-        """It does not evade an inverted denial."""
+        """A request without the header does not evade an inverted denial."""
         http = IntentionHTTPPermission(header=(IntentionHTTPHeaderPermission(name="x", exact="1", invert=True),))
         intention = Intention(source_name="web", permissions=(IntentionPermission(action="deny", http=http),))
         found = rbac_rules([intention], TRUST, default_allow=True, is_http=True)

@@ -412,7 +412,7 @@ class PeerTargetTests(SynchronousTestCase):
     """Redirects and splits to the service of a peer."""
 
     def test_redirected(self) -> None:
-        """They lead to the peer's gateways, which are verified with the peer's roots."""
+        """Redirects and splits to a peer's service lead to the peer's gateways, which are verified with its roots."""
         meta = PeeringServiceMeta(sni=("db.default.default.two.external.far",), spiffe_id=("spiffe://far/db",))
         gateway = instance("192.0.2.2", connect=ServiceConnect(peer_meta=meta))
         redirect = {"Kind": "service-resolver", "Name": "db", "Redirect": {"Peer": "two", "Service": "db"}}

@@ -94,7 +94,10 @@ class UpstreamTests(SynchronousTestCase):
     """The addresses of services."""
 
     def test_virtual_addresses(self) -> None:
-        """Those of the servers, of Kubernetes and of terminating gateways, but not those of instances."""
+        """
+        A transparent proxy matches the virtual addresses from the servers, Kubernetes and terminating gateways, but not
+        the addresses of instances.
+        """
         gateway = tagged(
             {"consul-virtual:old": "240.0.0.2", "consul-virtual:other": "240.0.0.3", "virtual": "10.96.0.9"},
             kind="terminating-gateway",
@@ -156,7 +159,7 @@ class UpstreamTests(SynchronousTestCase):
         self.assertIn("the address 240.0.0.1 of a is left out: it leads to b", configuration(snapshot).problems)
 
     def test_health_changes_no_listener(self) -> None:
-        """It is not even built again."""
+        """The outbound listener is not built again when an instance's health changes."""
         shared: Any = WeakValueDictionary()
         outputs: list[Output] = []
         for status in "passing", "critical":
@@ -230,7 +233,9 @@ class DestinationTests(SynchronousTestCase):
         self.assertEqual(found(there[ENDPOINT][name], "port_value"), [21000])
 
     def test_http(self) -> None:
-        """Those of one port share their routes. Other hosts are passed through, unless the mesh entry forbids it."""
+        """
+        HTTP destinations of one port share their routes. Other hosts pass through, unless the mesh entry forbids it.
+        """
         both = destination("a", 80, "a.example", protocol="http"), destination("b", 80, "fd00::1", protocol="grpc")
         self.assertEqual(matches(transparent(*both)), {(80, ""): "destination.80.~http"})
         own = [["a.example", "a.example:80"], ["[fd00::1]", "[fd00::1]:80"]]
@@ -238,7 +243,7 @@ class DestinationTests(SynchronousTestCase):
         self.assertEqual(found(generated(transparent(*both, mesh=MESH_ONLY))[ROUTE], "domains"), own)
 
     def test_upstreams_at_the_same_port(self) -> None:
-        """They are repeated for it, up to a limit, and keep their addresses."""
+        """Upstreams are repeated for the port of a destination, up to a limit, and keep their addresses."""
         self.patch(transparent_proxy, "REPEATED_ADDRESSES_MAX", 1)
         snapshot = transparent(
             upstream("db", assigned=("240.0.0.1",)),
@@ -253,7 +258,7 @@ class DestinationTests(SynchronousTestCase):
         self.assertIn("upstreams cannot be reached at the ports 81 of destinations", limit)
 
     def test_long_name(self) -> None:
-        """It costs only this address."""
+        """A destination's address that is too long for a TLS server name is left out, and its other address stays."""
         snapshot = transparent(destination("a", 443, ".".join(["x" * 60] * 4), "a.example"))
         self.assertEqual([*matches(snapshot)], [(443, "a.example")])
         self.assertIn("too long for the server name of TLS", configuration(snapshot).problems[0])

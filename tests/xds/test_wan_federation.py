@@ -48,7 +48,9 @@ class RouteTests(SynchronousTestCase):
     """The names are Consul's."""
 
     def test_ownServers(self) -> None:
-        """They need no federation state. A failed one is reached by its name, but not as any server."""
+        """
+        A gateway's own servers need no federation state. A failed one is reached by its name, but not as any server.
+        """
         there = resources(server("one", "10.0.0.1"), server("two", "10.0.0.2", "critical"))
         names = ["one.server.dc1.consul", "two.server.dc1.consul"]
         self.assertEqual(routes(there), {name: (name, "mesh_gateway_local_server.default.dc1") for name in names})

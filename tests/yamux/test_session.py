@@ -302,7 +302,7 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual((stream.state, server.closed), (StreamState.CLOSED, None))
 
     def test_backlogWaits(self) -> None:
-        """This side announces at most the backlog of unacknowledged streams; the rest follows in order."""
+        """A session announces at most the backlog of unacknowledged streams; the rest follows in order."""
         client, server = pair()
         for number in range(yamux_session.BACKLOG + 3):
             stream = client.session.open(0.0)

@@ -272,7 +272,7 @@ class LeafTests(_WithService):
         self.assertNotIn(SECRET.encode(), b"".join(self.disk.contents.values()))
 
     def test_expired(self):
-        """It is not used after its end."""
+        """A stored leaf certificate is not used after it has expired."""
         self.start()
         self.reboot_alone(3601)
         self.assertEqual(self.leaf().status, 500)
@@ -287,7 +287,7 @@ class LeafTests(_WithService):
         self.assertEqual(self.leaf().status, 500)
 
     def test_newRoot(self):
-        """It outlasts a root change, and a restarted agent returns it without waiting for silent servers."""
+        """A stored leaf outlasts a root change, and a restarted agent returns it without waiting for silent servers."""
         self.change_root_while_unused()
         self.reboot_alone(silent=True)
         self.cluster.advance(3)
@@ -312,7 +312,7 @@ class LeafTests(_WithService):
         self.assertNotEqual(self.leaf().json()["CertPEM"], self.first)
 
     def test_droppedRoot(self):
-        """It is deleted with its root, even if nothing has asked for it since the start."""
+        """A stored leaf is deleted with its root, even if nothing has asked for it since the start."""
         self.change_root_while_unused()
         with patch("txconsul.leader.mesh.ca.CertificateAuthority._leaf_seconds", return_value=0):
             self.server.kill()

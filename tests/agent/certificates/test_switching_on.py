@@ -93,7 +93,7 @@ class ReloadTests(Files):
         self.check_watches(client, client)
 
     def test_otherDatacenter(self) -> None:
-        """So do the watches of another datacenter, also if that has only one server."""
+        """Watches of another datacenter move to connections with TLS, also if it has only one server."""
         cluster = self.start(1, 0, datacenters=("dc1", "dc2"))
         self.check_watches(cluster["server1"], cluster["dc2-server1"], "dc=dc2")
 

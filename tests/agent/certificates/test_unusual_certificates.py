@@ -77,11 +77,11 @@ class ExpiredIntermediateTests(_Agents):
         shake(tls, SimpleNamespace(incoming=options))  # type: ignore[arg-type]
 
     def test_renewed(self) -> None:
-        """It does not hide the renewed one that a peer sends."""
+        """The expired copy of an intermediate certificate does not hide the renewed one that a peer sends."""
         self.check_accepted(self.tls([BELOW, MIDDLE], [self.expired, CA]))
 
     def test_expiresLater(self) -> None:
-        """That needs no reload if it expires while the agent runs."""
+        """If a trusted intermediate expires while the agent runs, a peer's renewed one is accepted without a reload."""
         clock = SimpleNamespace(time=lambda: openssl_time() - 120)
         self.patch(authorities, "time", clock)
         tls = self.tls([BELOW, MIDDLE], [self.expired, CA])

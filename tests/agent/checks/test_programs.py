@@ -97,7 +97,7 @@ class StoppedScriptTests(SynchronousTestCase):
             self.agent.clock.advance(0.25)
 
     def test_finishes(self) -> None:
-        """It finishes without a result."""
+        """The running script of a removed check finishes, and gives no result."""
         self.agent.running.stop("c")
         self.advance(28)
         self.old.ended.callback(0)
@@ -105,7 +105,7 @@ class StoppedScriptTests(SynchronousTestCase):
         self.assertEqual((self.old.killed, self.results, self.started), (False, [], [self.old]))
 
     def test_timeout(self) -> None:
-        """Its timeout kills it."""
+        """The running script of a removed check is killed at its timeout."""
         self.agent.running.stop("c")
         self.advance(31)
         self.assertEqual((self.old.killed, self.results), (True, []))

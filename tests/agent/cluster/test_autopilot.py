@@ -72,7 +72,7 @@ class UnknownZoneTests(SynchronousTestCase):
 
     @slow
     def test_waits(self) -> None:
-        """It gets no vote for a minute. Then it counts as a server without a zone."""
+        """A server whose zone is unknown gets no vote for a minute. Then it counts as a server without a zone."""
         self.start_without_metadata()
         self.cluster.advance(ZONE_SECONDS - 5)
         self.assertEqual(self.state(), ("non-voter", ""))
@@ -80,7 +80,7 @@ class UnknownZoneTests(SynchronousTestCase):
         self.assertEqual(self.state(), ("voter", ""))
 
     def test_tooFewVoters(self) -> None:
-        """It does not wait if a voter has failed that no other server can replace."""
+        """A server whose zone is unknown gets its vote early if a voter has failed that no other server can replace."""
         self.start_without_metadata()
         next(one for one in self.cluster.servers[1:] if one is not self.cluster.leader()).kill()
         self.cluster.advance(25)

@@ -112,7 +112,7 @@ class ChangedPermissionsTests(SynchronousTestCase):
         waiting.addErrback(lambda _: None).cancel()
 
     def test_preparedQuery(self):
-        """Its cached result is fetched again after five seconds, but stays while no server can be reached."""
+        """A prepared query's cached result is fetched again after five seconds, but stays while no server responds."""
         self.write("query", {"Name": "db", "Service": {"Service": "db"}}, "POST")
         path = "query/db/execute?cached"
         self.get(self.client, path)

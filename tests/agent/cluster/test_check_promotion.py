@@ -140,7 +140,7 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertRegex(check["Findings"]["replication"], "2 minutes ago. dc1 is another cluster")
 
     def test_refusals(self):
-        """It needs two permissions, and an agent of a secondary."""
+        """The promotion check needs C{operator:read} and C{acl:read}, and an agent of a secondary datacenter."""
         self.federate(acl=acl(enable_token_replication=True))
         for rules, missing in ('acl = "read"', "operator:read"), ('operator = "read"', "acl:read"):
             secret = self.token(rules)["SecretID"]

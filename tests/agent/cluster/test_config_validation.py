@@ -61,7 +61,7 @@ class ValidationTests(MeshTestCase):
         self.assertEqual(self.problem(DEFAULTS, "?delete"), refusal)
 
     def test_permission(self) -> None:
-        """It needs the permission to write."""
+        """Validating the write or deletion of a config entry needs the permission to write it."""
         self.ask("PUT", "acl/policy", {"Name": "reader", "Rules": 'service_prefix "" { policy = "read" }'})
         token = self.ask("PUT", "acl/token", {"Policies": [{"Name": "reader"}]}).json()["SecretID"]
         for query in ("", "?delete"):

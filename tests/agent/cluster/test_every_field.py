@@ -253,7 +253,7 @@ class CatalogTests(FieldsTestCase):
                 self.assertInstance({**node, **service, "Checks": [check["Check"]]}, f"a transaction's {verb}")
 
     def test_restartAndSnapshot(self):
-        """They are in the log, from which a server starts again, and in a snapshot."""
+        """All fields of a registration survive a restart from the log, and the restore of a snapshot."""
         self.start()
         for variant in VARIANTS:
             self.register(variant)

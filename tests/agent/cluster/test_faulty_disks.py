@@ -102,7 +102,7 @@ class ClientDiskTests(RestartCase):
         self.repeat_each_change(lambda data: not data, is_killed=True)
 
     def test_repeatedDeregistration(self):
-        """It takes effect at once, fails for as long as the disk does, and needs its permission each time."""
+        """A deregistration takes effect at once, fails for as long as the disk does, and needs permission each time."""
         self.start()
         self.put("service/register", _WEB)
         self.put("check/register", _CHECK)

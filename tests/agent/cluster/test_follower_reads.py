@@ -180,7 +180,7 @@ class BlockingTests(ReadTestCase):
 
     @slow
     def test_wakes(self) -> None:
-        """They return with a change, or when their time is up."""
+        """Blocking queries at a replica return with a change, or when their time is up."""
         for mode in ("", "&consistent"):
             waiting = self.watch(mode)
             self.cluster.advance(30.0)
@@ -192,7 +192,7 @@ class BlockingTests(ReadTestCase):
 
     @slow
     def test_newLeader(self) -> None:
-        """They stay there during an election."""
+        """A blocking query stays at the replica during an election."""
         waiting = self.watch()
         self.leader.kill()
         self.cluster.advance(20.0)
@@ -232,7 +232,7 @@ class BlockingTests(ReadTestCase):
         self.assertEqual(self.replica.ask("GET", "/v1/kv/a?raw").text, "1")
 
     def test_restored(self) -> None:
-        """They return the restored state."""
+        """A blocking query at a replica returns the restored state after the restore of a snapshot."""
         archive = self.leader.ask("GET", "/v1/snapshot").body
         self.put("2")
         waiting = self.watch()
@@ -240,7 +240,7 @@ class BlockingTests(ReadTestCase):
         self.assertEqual(self.cluster.result(waiting, 1.0).text, "1")
 
     def test_stopped(self) -> None:
-        """They return when the replica stops."""
+        """A blocking query at a replica returns when the replica stops."""
         waiting = self.watch()
         self.cluster.result(self.replica.stop(), 10.0)
         self.assertEqual(self.cluster.result(waiting, 1.0).text, "1")

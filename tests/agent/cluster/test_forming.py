@@ -68,7 +68,7 @@ class SeparateClustersTests(FormingTestCase):
             self.assertIn(names, finding["Cause"])
 
     def test_wayOut(self):
-        """They stay separate until one starts as the advice says. It then has the other's data."""
+        """Servers of two clusters stay separate until one starts as the advice says. It then has the other's data."""
         self.begin({"bootstrap": True}, {"bootstrap_expect": 1})
         self.last.ask("PUT", "/v1/agent/join/server1")
         self.assertSeparate()
@@ -143,7 +143,7 @@ class ExchangedAddressesTests(FormingTestCase):
     """Three servers restart together, at each other's addresses."""
 
     def test_restarts(self):
-        """They stay one cluster, and soon all vote at their new addresses."""
+        """Servers that restart at each other's addresses stay one cluster, and soon all vote at their new addresses."""
         servers = self.make(*[{"bootstrap_expect": 3, "retry_join": ["server1", "server2"]}] * 3)
         self.cluster.advance(20)
         for order in ((1, 2, 0), (2, 0, 1), (1, 0, 2), (0, 2, 1)):

@@ -179,6 +179,6 @@ class FormerAddressTests(FormingTestCase):
         self.assertTakenBack(5)
 
     def test_olderServer(self):
-        """It tells only addresses. It is added when it has not elected itself."""
+        """A returning server of an older release, which tells only addresses, is added if it has not elected itself."""
         self.patch(status, "RaftStats", lambda **fields: replace(RaftStats(**fields), group_id="", servers=()))
         self.assertTakenBack(40)

@@ -96,8 +96,8 @@ class ReturnTests(SynchronousTestCase):
     @slow
     def test_others(self) -> None:
         """
-        They find the servers that were not voters yet. Their C{retry_join} must name these too, as in Consul: who has
-        left is not joined by its former members.
+        Voters that left together and return find the servers that were not voters yet. Their C{retry_join} must name
+        these too, as in Consul: who has left is not joined by its former members.
         """
         cluster = MemoryCluster(3).start()
         voters = cluster.servers

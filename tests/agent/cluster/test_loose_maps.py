@@ -243,7 +243,9 @@ class ExampleTests(SynchronousTestCase):
     """The examples are complete."""
 
     def test_allFields(self) -> None:
-        """They have each field. The assertion of OIDC has a test of its own, since its key takes long to make."""
+        """
+        The examples have each field but OIDC's assertion, which has its own test since its key takes long to make.
+        """
         records = (jwt_method._Config, kubernetes._Config, OIDCSettings, AuthoritySettings, VaultConfig)
         declared = {field.wire for record in records for field in fields_of(record)} | {*XDS_KEYS}
         given = {key for config in (*METHODS.values(), *PROXIES.values(), VAULT, UPSTREAM) for key in config}

@@ -83,7 +83,7 @@ class EveryRouteTests(SampleTestCase):
             self.assertEqual(obeying & ignoring, set())
 
     def test_exportedServices(self):
-        """This kind of config entry is not shared, so its writes obey."""
+        """Writes of C{exported-services} go to the named datacenter, since that kind of config entry is not shared."""
         self.start()
         entry = {"Kind": "exported-services", "Name": "default"}
         for sample in Sample("PUT", "config", entry), Sample("DELETE", "config/exported-services/default"):

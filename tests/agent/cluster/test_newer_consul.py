@@ -118,7 +118,7 @@ class RequestTests(LoggingTestCase):
                 self.assertIn(f"{name}: txconsul does not support", response.text)
 
     def test_enterprise(self):
-        """Its routes keep the status by which clients recognize the Community Edition."""
+        """Enterprise routes give 404, by which clients recognize the Community Edition. Errors name Enterprise."""
         server = self.start()["server1"]
         operator = ("area", "segment", "license", "utilization?today_only=true", "audit-hash")
         for path in ("namespaces", "namespace/a", "partitions", *(f"operator/{name}" for name in operator)):
@@ -140,14 +140,14 @@ class RequestTests(LoggingTestCase):
         self.assertEqual(ask(server, "PUT", "kv/a", b"a" * 200).status, 200)
 
     def test_intentionCheck(self):
-        """It gives the result that proxies have, also if C{acl.default_policy} is the opposite."""
+        """An intention check follows C{default_intention_policy}, also if C{acl.default_policy} is the opposite."""
         for policy, access in (("allow", "deny"), ("deny", "allow")):
             server = self.start(default_intention_policy=policy, acl=acl(default_policy=access))["server1"]
             response = ask(server, "GET", "connect/intentions/check?source=a&destination=b")
             self.assertEqual(response.json(), {"Allowed": policy == "allow"})
 
     def test_topology(self):
-        """It shows what proxies do, at a server and through a client agent."""
+        """The service topology follows C{default_intention_policy}, at a server and through a client agent."""
         sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 7000}]}}
         for policy, access in (("allow", "deny"), ("deny", "allow")):
             cluster = self.start(default_intention_policy=policy, acl=acl(default_policy=access))
@@ -204,7 +204,9 @@ class TransactionTests(LoggingTestCase):
         self.assertEqual(len(response.json()["Results"]), 1024)
 
     def test_catalog(self):
-        """Its operations take longer, so fewer fit into a turn."""
+        """
+        A transaction has at most 256 operations on the catalog, which take longer, even if C{txn_max_ops} is higher.
+        """
         server = self.start(limits={"txn_max_ops": 300})["server1"]
         nodes = [{"Node": {"Verb": "set", "Node": {"Node": f"n{one}", "Address": "10.9.0.1"}}} for one in range(257)]
         response = ask(server, "PUT", "txn", nodes)
@@ -248,7 +250,7 @@ class TokenNameTests(LoggingTestCase):
         self.assertIn(template, self.command(client, "acl auth-method read -name=pods"))
 
     def test_olderServer(self):
-        """It would lose the fields. Empty ones are accepted."""
+        """Token names and name formats are refused while an older server would lose them. Empty ones are accepted."""
         with patch.object(tags, "FEATURES", ()):
             leader = self.start(2, acl=acl()).leader()
         for path, body, field in (("token", {}, "Name"), ("auth-method", AUTH_METHOD, "TokenNameFormat")):

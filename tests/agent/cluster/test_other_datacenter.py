@@ -183,7 +183,9 @@ class SessionTests(TwoDatacentersTestCase):
     """A client agent uses a session in another datacenter."""
 
     def test_lock(self):
-        """It creates the session, locks a key, and keeps it while it renews the session."""
+        """
+        A client agent creates a session in another datacenter, and keeps a lock there while it renews the session.
+        """
         session = self.ask(self.near, "PUT", "session/create?dc=dc2", {"Node": "dc2-server1", "TTL": "10s"})["ID"]
         self.assertIs(self.ask(self.near, "PUT", f"kv/lock?dc=dc2&acquire={session}"), True)
         for _ in range(4):

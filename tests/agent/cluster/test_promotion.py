@@ -185,7 +185,7 @@ class BuiltinTests(PromotionTestCase):
         self.assert_new_root()
 
     def test_forgottenSetting(self):
-        """It does not take over, and is a secondary again when it has the setting back."""
+        """A secondary that forgets C{primary_datacenter} does not take over, and works again with the setting back."""
         self.begin(acl=acl(enable_token_replication=True))
         server = self.cluster["dc2-server1"]
         self.restart(server, primary="")
@@ -232,7 +232,10 @@ class BuiltinTests(PromotionTestCase):
             self.assertIn("cannot be changed now", ask(leader, "PUT", "config", ENTRY).text)
 
     def test_silentSecondary(self):
-        """It may still run, so the new root waits for it, until the operator ends that. The old root stays trusted."""
+        """
+        A new root waits for a silent secondary, which may still run, until the operator ends the wait. The old root
+        stays trusted.
+        """
         self.begin({"dc1": 1, "dc2": 1, "dc3": 1})
         server = self.cluster["dc2-server1"]
         self.lose()

@@ -34,7 +34,7 @@ class MembershipTests(ReplicaTestCase):
 
     @slow
     def test_neverPromoted(self) -> None:
-        """It stays a non-voter, adds no failure tolerance, and every server shows what it is."""
+        """A read replica stays a non-voter, adds no failure tolerance, and is shown as a replica."""
         replicas = [self.add_replica(), self.add_replica()]
         self.cluster.advance(AUTOPILOT_SECONDS)
         self.assertEqual([self.has_vote(replica) for replica in replicas], [False, False])
@@ -106,7 +106,7 @@ class MembershipTests(ReplicaTestCase):
 
     @slow
     def test_minQuorum(self) -> None:
-        """It keeps its vote while C{min_quorum} needs it, and the doctor says so."""
+        """A voter that restarts as a replica keeps its vote while C{min_quorum} needs it, and the doctor says so."""
         self.leader.ask("PUT", "/v1/operator/autopilot/configuration", {"MinQuorum": 3, "MaxTrailingLogs": 250})
         server = self.follower
         server.kill()
@@ -148,7 +148,7 @@ class LostVotersTests(ReplicaTestCase):
 
     @slow
     def test_votersReplacedMeanwhile(self) -> None:
-        """It follows its own cluster, although it knows none of the servers."""
+        """A replica follows its own cluster, although all voters were replaced while it was away."""
         replica, old = self.add_replica(), self.cluster.servers[:3]
         replica.kill()
         new = self.cluster.add()
@@ -186,7 +186,7 @@ class LostVotersTests(ReplicaTestCase):
         self.assertEqual(len(replica.ask("GET", "/v1/kv/?keys").json()), 40)
 
     def test_unknownLeader(self) -> None:
-        """It follows a leader that was added while it was away."""
+        """A replica follows a leader that was added while it was away."""
         replica = self.add_replica()
         replica.kill()
         added = self.cluster.add()
@@ -303,7 +303,7 @@ class StartTests(SynchronousTestCase):
     """A read replica starts no cluster."""
 
     def test_bootstrapExpect(self) -> None:
-        """It does not count for C{bootstrap_expect}, even if it has the same setting."""
+        """A read replica does not count for C{bootstrap_expect}, even if it has the same setting."""
         cluster = MemoryCluster(servers=3, configuration=FAST)
         replica = cluster.add(read_replica=True)
         replica.configuration["bootstrap_expect"] = 3

@@ -60,15 +60,15 @@ class EverythingTests(RestartCase):
             self.assertEqual(self.handled, ["new"])
 
     def test_stopped(self):
-        """It shows the same after a stop."""
+        """An agent shows the same local state after a stop and a start."""
         self.restart_in_all_ways("stop")
 
     def test_killed(self):
-        """It shows the same after a crash."""
+        """An agent shows the same local state after a crash and a start."""
         self.restart_in_all_ways("kill")
 
     def test_left(self):
-        """It shows the same after it has left the cluster."""
+        """An agent shows the same local state after it has left the cluster and started again."""
         self.restart_in_all_ways("leave")
 
 

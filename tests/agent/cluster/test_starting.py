@@ -76,7 +76,7 @@ class LoadingTests(SynchronousTestCase):
         self.door = self.server.agent.door
 
     def test_raftStats(self) -> None:
-        """It tells the leader that it has no contact and no entries."""
+        """A server that still reads its snapshot tells the leader that it has no contact and no entries."""
         stats = self.cluster.result(maybeDeferred(self.door.call, "Status.RaftStats", DCSpecificRequest(), ITSELF))
         self.assertEqual(stats, RaftStats(last_contact="never", last_index=0, last_term=0, is_starting=True))
 
@@ -111,7 +111,7 @@ class PreVoteTests(SynchronousTestCase):
 
     @slow
     def test_term(self) -> None:
-        """It begins elections that it cannot win only if C{raft_prevote_disabled} is set."""
+        """A server that has lost the others raises its term only if C{raft_prevote_disabled} is set."""
         for is_disabled in (False, True):
             cluster = MemoryCluster(3, configuration={"raft_prevote_disabled": is_disabled}).start()
             self.addCleanup(cluster.stop)

@@ -202,13 +202,13 @@ class VoterTests(GossipTestCase):
         self.assertNotIn(self.follower.node_id, self.voters())
 
     def test_dies(self):
-        """It is removed when it stops responding in Raft."""
+        """A voter without gossip is removed when it stops responding in Raft."""
         self.lose()
         self.follower.kill()
         self.assertRemoved()
 
     def test_zones(self):
-        """That is also so with redundancy zones."""
+        """With redundancy zones, a voter without gossip is removed when it stops responding in Raft."""
         self.lose(servers=4, zones="abcd")
         self.follower.kill()
         self.assertRemoved()
@@ -238,7 +238,7 @@ class VoterTests(GossipTestCase):
         self.assertEqual(titles, [f"Server {self.follower.name} has failed in gossip"])
 
     def test_reaped(self):
-        """It stays when gossip forgets it after C{reconnect_timeout}."""
+        """A voter without gossip keeps its vote when gossip forgets it after C{reconnect_timeout}."""
         self.lose()
         self.first.agent.pools.lan.do(lambda node, now: node._intents.reap(now + 73 * 3600))
         self.cluster.advance(20)
@@ -259,10 +259,10 @@ class WANPoolTests(GossipTestCase):
         return {one.agent.pools.wan.core.members.get(f"{self.follower.name}.dc1").status for one in self.others}
 
     def test_leaves(self):
-        """It has left the WAN pool."""
+        """A server that autopilot has removed counts as having left the WAN pool."""
         self.assertEqual(self.statuses(), {MemberStatus.LEFT})
 
     def test_returns(self):
-        """It returns to the WAN pool and gets its vote back."""
+        """A removed server returns to the WAN pool and gets its vote back when the network works again."""
         self.cluster.mend()
         self.cluster.until(lambda: self.statuses() == {MemberStatus.ALIVE} and len(self.voters()) == 3, 70)

@@ -91,7 +91,7 @@ class ByHandTests(DeploymentTestCase):
             self.assertEqual(self.client.warnings, warnings)
 
     def test_initialManagementRemoved(self):
-        """That token may leave the configuration. Only another one gives a warning."""
+        """The initial management token may leave the configuration. Only another one in its place gives a warning."""
         self.edit(self.server, "acl", f'initial_management = "{self.root}"', "#")
         self.restart(self.server)
         self.assertEqual(self.server.warnings, ())
@@ -162,7 +162,7 @@ class GroupTests(DeploymentTestCase):
         self.assertEqual(len(self.client.do("GET", "status/peers")), 3)
 
     def test_othersGoneForGood(self):
-        """It founds a cluster after the step that its warning names."""
+        """A server with C{bootstrap} that has lost its data founds a cluster after the step that its warning names."""
         self.edit(self.server, "agent", "bootstrap_expect = 3", "bootstrap = true")
         shutil.rmtree(self.server.data / "raft")
         (self.server.data / "protection").unlink()

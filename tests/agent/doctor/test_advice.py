@@ -273,7 +273,9 @@ class AdviceTests(CommonAdvice, FaultTestCase):
 
     @slow
     def test_wrongAddressOfServer(self):
-        """Such a server names the cause also to its own token, which no server can check."""
+        """
+        A server that advertises a wrong address names that cause, although no server can check the caller's token.
+        """
         self.start(3, 0, autopilot={"cleanup_dead_servers": False})
         server = self.followers[0]
         server.kill()

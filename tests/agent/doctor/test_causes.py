@@ -33,7 +33,7 @@ class CauseTests(FaultTestCase):
         return finding
 
     def test_cutLink(self):
-        """Its ends do not blame each other."""
+        """A cut link is reported as one cause: the servers at its ends do not blame each other."""
         self.start()
         ends = self.leader, self.followers[0]
         self.cluster.part(*[[end.name] for end in ends])

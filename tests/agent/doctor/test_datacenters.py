@@ -116,11 +116,11 @@ class SkippedLinkTests(SynchronousTestCase):
         return len(self.meter.results())
 
     def test_age(self):
-        """Its result stays for a minute."""
+        """The last result of a skipped link stays for a minute."""
         self.assertEqual([self.results_after(59), self.results_after(1)], [1, 0])
 
     def test_serverGone(self):
-        """Its result is dropped with its server."""
+        """The last result of a skipped link is dropped when its server is gone."""
         self.wan.node.members.erase("a")
         self.assertEqual(self.results_after(1), 0)
 

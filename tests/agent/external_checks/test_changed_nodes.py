@@ -87,7 +87,7 @@ class LeftoverProbeTests(ExternalTestCase):
             self.assertEqual(self.checks(), {"c": "passing"})
 
     def test_others(self):
-        """It stays at a node that is not external, if it is a user's own, and while a session depends on it."""
+        """A leftover ping check stays if its node is not external, if it is a user's own, or if a session needs it."""
         self.launch({"server1": {}}, clients=0)
         kept = {
             "plain": {"meta": {}},
@@ -104,7 +104,7 @@ class LeftoverProbeTests(ExternalTestCase):
         self.assertEqual({node for node in (*kept, "db") if self.checks(node=node)}, set(kept))
 
     def test_esm(self):
-        """It stays while consul-esm is registered."""
+        """A leftover ping check stays while consul-esm is registered."""
         self.launch({"server1": {}}, clients=0)
         self.register({}, "monitor", {}, service="consul-esm")
         self.leave_probe()
@@ -115,7 +115,9 @@ class LeftoverProbeTests(ExternalTestCase):
         self.assertEqual(self.checks(), {})
 
     def test_permission(self):
-        """It stays where no agent's token may write the node, and that delays no other removal for long."""
+        """
+        A leftover ping check stays where no agent's token may write the node, and delays no other removal for long.
+        """
         self.patch(check_assignments, "_REMOVALS_MAX", 1)
         self.launch({}, clients=0, acl=acl(), disable_coordinates=True)
         for node in ("a", "db", "z"):

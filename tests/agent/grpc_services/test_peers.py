@@ -51,6 +51,6 @@ class PeerTests(GRPCTestCase):
         self.call(self.leader, FEATURES, ROOT, port=TLS_PORT)
 
     def test_othersWithDefaultAllow(self) -> None:
-        """They do not if anybody could use them."""
+        """Clients that are no peers do not get the public gRPC services if ACLs would let anybody use them."""
         self.use_tls(self.peering_token(default_policy="allow"), None)
         self.assertStatus(StatusCode.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=TLS_PORT)

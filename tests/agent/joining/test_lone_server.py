@@ -58,7 +58,7 @@ class LoneServerTests(MemoryPoolCase):
         self.assertEqual([self.attempts(), self.attempts()], [1, 0])
 
     def test_leaderThatNeverJoined(self):
-        """Its failures are still reported."""
+        """The failed joins of a leader that has never joined anyone are still reported."""
         self.start(leads=True, responds=False)
         self.attempts()
         (job,) = next(iter(self.joins)).jobs

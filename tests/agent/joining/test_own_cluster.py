@@ -115,7 +115,9 @@ class NameLeadsElsewhereTests(LoggingTestCase):
         self.assertEqual(alive(self.client), ["client1", "server2"])
 
     def test_rebuiltAtFormerAddress(self):
-        """Such a cluster is joined within one round of the search, and one second."""
+        """
+        A cluster that is rebuilt at a former server's address is joined within one round of the search and a second.
+        """
         self.move_name(retry_join=["10.0.0.1"])
         self.old.kill()
         self.old.start("10.9.0.1")  # frees its address
@@ -198,7 +200,7 @@ class EmptyServerTests(FormingTestCase):
         self.assertTrue(server.agent.pools.own_cluster.id)
 
     def test_unfinishedRetryJoin(self):
-        """It goes on at a leader that has met its cluster."""
+        """An unfinished C{retry_join} goes on at a leader that has met its cluster."""
         late, leader, _ = self.make({}, {"bootstrap": True}, {"retry_join": ["server2"], "retry_interval": "1s"})
         late.kill()
         self.cluster.advance(20)

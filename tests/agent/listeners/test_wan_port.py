@@ -43,7 +43,7 @@ class FirstByteTests(SynchronousTestCase):
         self.server_port.accept.assert_not_called()
 
     def test_peerWithoutIPAddress(self):
-        """It is in none of the allowed networks."""
+        """A peer without an IP address is in none of the allowed networks, and is disconnected."""
         connection = self.connect(UNIXAddress("tunnel"))
         connection.dataReceived(RPC)
         self.assertEqual((connection.transport.disconnecting, self.server_port.accept.called), (True, False))

@@ -216,7 +216,7 @@ class RecoveryTests(CrashTestCase):
         self.assertEqual(services_of(self.started(root)), self.new)
 
     def test_fullDiskRepaired(self) -> None:
-        """It stores them when it can."""
+        """Checks that a start could not store on a full disk are stored when the disk works again."""
         root, disk = self.crashed()
         self.refuse("write", "")
         own = self.started(root)

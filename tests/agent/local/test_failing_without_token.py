@@ -83,7 +83,10 @@ class FailingWithoutTokenTests(LoggingTestCase):
 
     @slow
     def test_olderServers(self):
-        """It stays while it passes, and leaves when it fails. It comes back with a new token."""
+        """
+        With older servers, a service whose token is gone stays in the catalog while it passes, and leaves when it
+        fails. It comes back with a new token.
+        """
         self.use_older_servers()
         self.register(self.lease)
         self.delete(self.lease)
@@ -108,7 +111,7 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual(self.statuses(), [["critical"]])
 
     def test_checkNotInCatalog(self):
-        """It leaves if the catalog lacks the check that fails."""
+        """A service whose token is gone leaves the catalog if the catalog lacks the check that fails."""
         self.register(self.lease)
         self.delete(self.lease)
         self.put("check/register", {"Name": "new", "ServiceID": "db", **PASSING}, self.lease["SecretID"])
@@ -118,7 +121,7 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual(self.statuses(), [])
 
     def test_narrowed(self):
-        """It comes back with all its checks in their present state, seconds after the token works again."""
+        """A removed service comes back with its checks in their present state, seconds after its token works again."""
         self.use_older_servers()
         self.register(self.lease)
         self.put("check/register", {"Name": "other", "ServiceID": "db", **PASSING})
@@ -167,7 +170,7 @@ class FailingWithoutTokenTests(LoggingTestCase):
             self.assertEqual(self.statuses(), [[status, status]])
 
     def test_recoveryWithOtherTokens(self):
-        """Such checks also pass again if their token ends while they fail."""
+        """Checks of the service and of the node pass again although their own token has ended while they failed."""
         other = self.token(RULES + ' node "client1" { policy = "write" }')
         self.register(self.lease, Check=None)
         self.put("check/register", {"Name": "of-service", "ServiceID": "db", "TTL": "1h"}, other["SecretID"])

@@ -62,7 +62,9 @@ class PermissionsTests(SynchronousTestCase):
             self.assertRegistrationNeeds(names, ServiceDefinition(name="web", id=id))
 
     def test_replacedCheck(self) -> None:
-        """So does the ID of a check, in a service, in a sidecar, and alone. Some IDs belong to the node."""
+        """
+        A check's ID needs the permission for the service or node that has it: in a service, in a sidecar, and alone.
+        """
         for id, more in (
             ("new", ""),
             ("_service_maintenance:web-other", "node"),

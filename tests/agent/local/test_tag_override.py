@@ -70,7 +70,7 @@ class TagOverrideTests(SynchronousTestCase):
         self.assertTags("second")
 
     def test_removed(self) -> None:
-        """It also removes the last tag."""
+        """A reload that removes the last tag from the file also removes the overridden tags."""
         self.reload_and_compare(definition(""))
         self.assertTags()
 
@@ -86,7 +86,7 @@ class TagOverrideTests(SynchronousTestCase):
         self.assertTags("theirs")
 
     def test_otherEdit(self) -> None:
-        """They stay if a new port is sent before the next comparison."""
+        """Overridden tags stay if a new port is sent before the next comparison with the catalog."""
         self.reload(definition("first", port=81))
         self.compare()
         self.assertTags("theirs")
@@ -97,7 +97,7 @@ class TagOverrideTests(SynchronousTestCase):
         self.assertTags("second")
 
     def test_stoppedBeforeSending(self) -> None:
-        """It also applies those of a reload that have not reached the catalog."""
+        """A start applies the edited tags of a reload that have not reached the catalog."""
         self.reload(definition("second"))
         self.restart(definition("second"))
         self.assertTags("second")

@@ -54,18 +54,18 @@ class DisabledScriptTests(SynchronousTestCase):
         self.assertIn("enable_script_checks", line)
 
     def test_notRun(self) -> None:
-        """Its program is not run, also after a change of its service."""
+        """The program of a disabled script check is not run, also after a change of its service."""
         self.own.register_service(ServiceDefinition(name="web", tags=("new",)), "", False)
         self.agent.clock.pump([1] * 15)
         self.assertEqual(self.agent.programs.started, [])
 
     def test_notDeregistered(self) -> None:
-        """It has not failed, so neither it nor its alias deregisters a service."""
+        """A disabled script check has not failed, so neither it nor its alias deregisters a service."""
         self.agent.clock.pump([30] * 6)
         self.assertEqual(sorted(self.own.services()), ["alias", "web"])
 
     def test_enabledAgain(self) -> None:
-        """It runs again after a restart with scripts."""
+        """A disabled script check runs again after a restart with scripts enabled."""
         self.own.stopService()
         self.start(scripts=True)
         self.agent.clock.advance(1)

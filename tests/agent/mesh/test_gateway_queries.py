@@ -248,7 +248,7 @@ class TokenTests(GatewaysTestCase):
         self.assertEqual(self.restart_without_servers(token).instances, {OLD})
 
     def test_unreplicatedTokenInOtherRead(self) -> None:
-        """They also stay if dc3 refuses the token in another cached read, such as that of an upstream's instances."""
+        """A token's stored responses stay if dc3 refuses the token in a cached read of an upstream's instances."""
         self.add(OLD)
         self.cluster.wire.cuts = {(self.primary.name, self.far.name), (self.far.name, self.primary.name)}
         token = self.token(is_local=False)

@@ -225,13 +225,13 @@ class LeavesTests(SynchronousTestCase):
         self.assertEqual(self.authority.signed, ["job"])
 
     def test_refusedNoGauges(self) -> None:
-        """It does not set the gauges of a running service with the same name."""
+        """A certificate whose renewal was refused does not set the gauges of a running service with the same name."""
         self.refuse_renewal()
         self.get()
         self.assertEqual([gauge.value for gauge in self.leaves._gauges()][1:], [0, 0])
 
     def test_refusedUsable(self) -> None:
-        """It is still returned while no other one can be issued."""
+        """A certificate whose renewal was refused is still returned while no other one can be issued."""
         first = self.refuse_renewal()
         self.pass_days(2.9)
         self.authority.refused = PermissionDenied()
@@ -243,7 +243,7 @@ class LeavesTests(SynchronousTestCase):
         self.assertGreater(self.get(min_index=index, token="job").index, index)
 
     def test_refusedExpires(self) -> None:
-        """It is dropped when it has expired."""
+        """A certificate whose renewal was refused is dropped when it has expired."""
         self.refuse_renewal()
         self.pass_days(3.1)
         self.assertEqual(self.leaves._cached, {})

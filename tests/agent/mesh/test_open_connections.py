@@ -276,13 +276,13 @@ class RenewalTests(MeshTestCase):
         self.assertEqual((self.replacements(35), self.durations()), ([], []))
 
     def test_critical(self) -> None:
-        """They are replaced twice beside an instance that stays critical."""
+        """A sidecar's connections are replaced twice after an instance has become critical and stays so."""
         self.prepare()
         self.set_instance("10.7.0.1", "critical")
         self.assertEqual(self.replacements(70), [3, 31])
 
     def test_gone(self) -> None:
-        """They are replaced after an instance has gone, although another has taken its place."""
+        """A sidecar's connections are replaced after an instance has gone, although another has taken its place."""
         self.prepare()
         self.set_instance("10.7.0.3", "passing")
         self.ask("PUT", "catalog/deregister", {"Datacenter": "dc2", "Node": "10.7.0.1"})

@@ -62,7 +62,7 @@ class StreamTests(SynchronousTestCase):
         return maybeDeferred(finish, steps)
 
     def test_permissions(self):
-        """It needs the service of its registration. While it has none, any service is enough."""
+        """A proxy's stream needs C{service:write} for its registration. While it has none, any service is enough."""
         for token, registration, is_refused in (
             (permitted("service:write:gateway"), GATEWAY, False),
             (permitted("service:write:other"), GATEWAY, True),
@@ -126,7 +126,7 @@ class QueryTests(SynchronousTestCase):
     """What the agent reads for a proxy. It may have the certificates from a time when the token was allowed."""
 
     def test_terminatingGateway(self):
-        """It gets the data of a service only with C{service:write}."""
+        """A terminating gateway gets the data of a service only with C{service:write}."""
         links = [SimpleNamespace(service=SimpleNamespace(name=name)) for name in "ab"]
         self.patch(terminating_gateway, "gateway_services", lambda queries, name: links)
         queries = Mock(authorizer=permitted("service:write:a service:read:b"))
@@ -135,7 +135,7 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(([*snapshot.linked], snapshot.refused), (["a"], ["b"]))
 
     def test_meshGateway(self):
-        """It gets its certificate only with C{mesh:write}."""
+        """A mesh gateway gets its certificate only with C{mesh:write}."""
         self.patch(mesh_gateway_peering, "or_envoys_own", lambda queries, issued, name: issued)
         for permission, expected in (("mesh:write", "leaf"), ("mesh:read", None)):
             queries = Mock(authorizer=permitted(permission), result=Mock(return_value="leaf"))
@@ -193,7 +193,7 @@ class StoredCertificateTests(SynchronousTestCase):
     """A certificate that the agent has on its disk."""
 
     def test_refused(self):
-        """It is deleted when the servers refuse its renewal, but not when they are down."""
+        """A stored certificate is deleted when the servers refuse its renewal, but not when they have no leader."""
         for error, is_deleted in ((PermissionDenied(), True), (NoLeader(), False)):
             leaves = MagicMock()
             LeafCertificates._signing_failed(leaves, Failure(error), Mock(), MagicMock(issued=None))

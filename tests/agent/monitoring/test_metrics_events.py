@@ -37,7 +37,7 @@ class StartTests(MetricsTestCase):
         "raft.commitNumLogs raft.leader.dispatchNumLogs",
     )
     def test_started(self) -> None:
-        """It becomes the leader of its own group, and sets up the state."""
+        """A single server becomes the leader of its own group, and sets up the state."""
         self.begin(1)
 
 

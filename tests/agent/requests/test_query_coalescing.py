@@ -83,7 +83,7 @@ class SharedWaitsTests(SynchronousTestCase):
         return self.waits.send(NextHop.SERVER, HEALTH, request, context)
 
     def test_one(self) -> None:
-        """They have one call and one value, which is rendered once."""
+        """Equal blocking queries share one call and one value, which is rendered once."""
         asked = [self.ask(max_query_time=seconds * SECOND) for seconds in (10, 60)]
         self.clock.advance(0)
         ((request, answer),) = self.servers.calls

@@ -42,6 +42,6 @@ class SortedQueryTests(SynchronousTestCase):
         self.assertIs(self.successResultOf(self.read(NoKnownServers())), self.shared)
 
     def test_otherErrors(self):
-        """It does not after a refusal, or an unexpected error."""
+        """A client does not get a query's shared result after a refusal or an unexpected error."""
         for kind in (PermissionDenied, ValueError):
             self.failureResultOf(self.read(kind()), kind)

@@ -111,7 +111,7 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         self.assertEqual(self.known("dc1")["dc2"].authority.roots, self.stored("dc2").authority.roots)
 
     def test_refusedSettings(self):
-        """They are refused before the invitation is used."""
+        """Settings that do not fit a new datacenter's invitation are refused before the invitation is used."""
         cluster = self.federate(started=1)
         far = cluster["dc2-server1"]
         far.invitation, usual = cluster.invite("datacenter", Datacenter="dc2"), far.configuration

@@ -91,7 +91,7 @@ class AutoscalingTests(OperatedTestCase):
         self.assertEqual(reports, [])
 
     def test_olderServer(self):
-        """Such an invitation is refused while a server would drop its field. Others are not."""
+        """An invitation with C{TakeOverAfter} is refused while a server would drop that field. Others are not."""
         self.patch(tags, "FEATURES", tuple(one for one in tags.FEATURES if one != NAME_TAKEOVER))
         cluster = self.start(1, 0)
         self.assertIn(

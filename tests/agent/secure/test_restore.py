@@ -82,7 +82,7 @@ class RestoreTests(OperatedTestCase):
         self.assertEqual(sorted(self.state().agents), ["client1", "server1", "server2"])
 
     def test_snapshot_without_security(self):
-        """Such a snapshot takes away neither the agents' tokens nor the management token, and opens no bootstrap."""
+        """A snapshot of an unsecured cluster removes neither agents' nor management tokens, and opens no bootstrap."""
         self.token = ""
         with MemoryCluster() as plain:
             archive = self.save(plain["server1"])

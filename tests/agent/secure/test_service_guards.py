@@ -372,7 +372,10 @@ class RenewalTests(_AgentTestCase):
         return bool(called)
 
     def test_reasons(self):
-        """It asks at its start, for a newer version, when it is alone, and for a certificate that it cannot sign."""
+        """
+        A server asks for credentials at its start, for a newer version, when it is alone, and for a certificate that it
+        cannot sign.
+        """
         for state, asks in (
             ({}, False),
             ({"is_new": False}, True),
@@ -403,7 +406,9 @@ class RenewalTests(_AgentTestCase):
             self.assertEqual(self.asks(), asks)
 
     def test_refusals(self):
-        """It asks again soon after an error, late after a final refusal, and never after its removal."""
+        """
+        A server asks for credentials again soon after an error, late after a final refusal, and never after removal.
+        """
         for error, soon, late in (
             (Unavailable(), True, True),
             (SetupRefused("no"), False, True),
@@ -414,7 +419,7 @@ class RenewalTests(_AgentTestCase):
             self.assertEqual([self.asks(), self.asks(60), self.asks(2 * REFUSED_SECONDS)], [True, soon, late])
 
     def test_addresses(self):
-        """It never calls itself, and has one request at a time. It joins the stored addresses of the others."""
+        """A renewing server never calls itself, has one request at a time, and joins the others' stored addresses."""
         self.begin(ServerAddresses(name="s3", rpc="10.1.2.3:8300"), self.S2, version="")
         self.responses[self.S2.rpc] = Deferred()
         self.pools.join.assert_called_once_with([self.S2.lan], takes_turns=True)

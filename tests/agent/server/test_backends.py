@@ -77,7 +77,7 @@ class DirectoryTestCase(SynchronousTestCase):
 
 class OtherBackendTests(DirectoryTestCase):
     def test_builtInNames(self) -> None:
-        """They share their data, whose directory has the format and the files of earlier releases."""
+        """The built-in backend names share their data, whose directory has the format and files of earlier releases."""
         self.write("wal")
         for name in ("boltdb", "default"):
             self.assert_intact(name)
@@ -191,7 +191,7 @@ class MarkingLogTests(LogStoreContract, DirectoryTestCase):
 
 class PluginTests(DirectoryTestCase):
     def test_ownSnapshots(self) -> None:
-        """They are used, unless that would hide those of the built-in store."""
+        """A plugin's own snapshot store is used, unless that would hide the snapshots of the built-in store."""
         snapshots = MemorySnapshotStore(MemoryDisk())
         self.write("one", snapshot=True)
         self.plugins = [Plugin("one", lambda stores: replace(stores, snapshots=snapshots))]
@@ -249,5 +249,5 @@ class ConfigurationTests(SynchronousTestCase):
         self.assertIn("the log is in memory", str(self.validate('backend = "one"', "-dev").warnings))
 
     def test_clientAgent(self) -> None:
-        """It can share the servers' file without having their plugin."""
+        """A client agent can share the servers' configuration file without having their backend plugin."""
         self.assertIsNone(configured_backend(self.validate('backend = "x"', "-data-dir=data")))

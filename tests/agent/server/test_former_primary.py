@@ -44,11 +44,11 @@ class FormerPrimaryTests(LoggingTestCase):
         return server
 
     def test_ownToken(self):
-        """Its tokens stay valid."""
+        """The tokens of a former primary stay valid while it cannot reach the new one."""
         self.assertEqual(ask(self.demote(initial_management=ROOT), "PUT", "kv/a").status, 200)
 
     def test_otherToken(self):
-        """It leaves other tokens to the primary."""
+        """A former primary leaves tokens that it does not know to the new primary."""
         response = ask(self.demote(initial_management=ROOT), "PUT", "kv/a", secret="other")
         self.assertIn("primary-dc-down", response.text)
 

@@ -161,7 +161,7 @@ class ScheduleTests(SynchronousTestCase):
         self.assertIn(self.times()[2] - before[2] - INTERVAL, (12, 13))  # the third attempt
 
     def test_noStorage(self) -> None:
-        """It goes on when the directory is there again."""
+        """Scheduled snapshots fail while their directory is missing, and go on when it is there again."""
         self.begin()
         os.rename(self.path, f"{self.path}-away")
         self.cluster.advance(2 * INTERVAL)

@@ -291,7 +291,7 @@ class DenialTests(RestartingTestCase):
         self.assertIsNone(self.action())
 
     def test_deletedToken(self):
-        """Its refusal deletes all of its responses."""
+        """The refusal of a deleted token deletes all of its stored responses."""
         self.allow()
         token = self.token(WEB)
         self.assertEqual(self.action(token["SecretID"]), "allow")
@@ -302,7 +302,7 @@ class DenialTests(RestartingTestCase):
         self.assertEqual((self.action(token["SecretID"]), self.action()), (None, "allow"))
 
     def test_expiredToken(self):
-        """Its responses end with it, also after another restart."""
+        """The stored responses of a token end when it expires, also after another restart."""
         self.allow()
         policies = self.token(WEB)["Policies"]
         secret = ask(self.server, "PUT", "acl/token", {"Policies": policies, "ExpirationTTL": "60s"}).json()["SecretID"]

@@ -136,7 +136,7 @@ class TurnTests(SynchronousTestCase):
         self.assertEqual(self.chosen({"d"}), ["ad", "bd", "cd"])
 
     def test_finding(self):
-        """So is one with a finding."""
+        """A datacenter with a finding is called each time, and the others still have their turns."""
         self.turns.complete([Finding(problem="not-replicating", datacenters=("d",))], frozenset())
         self.assertEqual(self.chosen(), ["ad", "bd", "cd"])
 

@@ -25,7 +25,7 @@ class RefusalTests(SynchronousTestCase):
         return Deferred.fromCoroutine(timelines._ask_all([server], TimelineRequest(limit=1)))
 
     def test_refused(self):
-        """Its refusal of the token is final, whatever the other one responds."""
+        """One server's refusal of the token is final, whatever the other server responds."""
         refused = self.collect(PermissionDenied(), succeed(ServerTimeline(node="other")))
         self.failureResultOf(refused, PermissionDenied)
 

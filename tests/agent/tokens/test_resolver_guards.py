@@ -523,7 +523,7 @@ class DiskTests(_ResolverTestCase):
             self.clock.advance(2)
 
     def test_droppedWithAsyncCache(self):
-        """They also end while a request for them is open."""
+        """With C{async-cache}, permissions that the disk no longer has end even while a request for them is open."""
         self.make(disk=self.disk, down_policy="async-cache")
         self.response = NoKnownServers()
         self.accessor()

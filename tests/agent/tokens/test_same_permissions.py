@@ -76,7 +76,9 @@ class SamePermissionsTests(StreamsTestCase):
         self.assertEqual((self.statuses(secret), self.statuses(secret, "agent/services")), ({403}, {200}))
 
     def test_serversThatCompareSpellings(self) -> None:
-        """Such a policy also works with servers that return it only for its stored ID, as earlier releases do."""
+        """
+        A policy with an upper-case ID works with servers that return it only for that spelling, as earlier releases do.
+        """
         self.create_in_upper_case("read")
         self.patch(queries, "digits", str)
         self.patch(queries, "policies_of", lambda token, role, policy, datacenter: [policy(ID.replace("-", ""))])

@@ -232,7 +232,7 @@ class ExplanationTests(ACLTestCase):
         self.assertEqual((explanation.permissions, len(explanation.problems)), ((), 1))
 
     def test_permission(self) -> None:
-        """It needs C{acl:read}."""
+        """Explaining a token's permissions needs C{acl:read}."""
         for rules, status in (('operator = "write"', 403), ('acl = "read"', 200)):
             token = self.it.done("PUT", "/v1/acl/token", {"Policies": [self.policy(f"p{status}", rules)]})
             body = {"Token": {"Policies": token["Policies"]}}

@@ -113,7 +113,7 @@ class PollTests(SynchronousTestCase):
         self.assertEqual(self.asking.ask("GET", f"{EVENTS}?from=3").status, 200)
 
     def test_replacedMeanwhile(self) -> None:
-        """So does a restored snapshot, for requests that wait."""
+        """A request that waits for key events gets 410 when a snapshot is restored."""
         feed = self.served.keep_events()
         self.put("a")
         found = self.poll("from=1")
@@ -192,7 +192,7 @@ class StreamTests(SynchronousTestCase):
         return found
 
     def test_stream(self) -> None:
-        """It begins with the present index, then gives each event, and the index every ten seconds."""
+        """An event stream begins with the present index, then gives each event, and the index every ten seconds."""
         first = self.put(b"a")
         transport = self.follow()
         self.assertIn(b"200 OK", transport.value())

@@ -478,7 +478,7 @@ class PipeTests(SynchronousTestCase):
         self.assertEqual((self.copy(0).status, self.pipe.exists()), (99, False))
 
     def test_ordinaryFile(self) -> None:
-        """It is neither written nor removed."""
+        """An ordinary file in place of the pipe is neither written nor removed."""
         self.pipe.unlink()
         self.pipe.write_text("data")
         self.assertEqual((self.copy().status, self.pipe.read_text()), (1, "data"))

@@ -32,7 +32,7 @@ class ExportTests(SynchronousTestCase):
         return invoke("operator", "export-for-consul", f"-data-dir={self.root / name}", str(target))
 
     def test_files(self):
-        """They are a valid configuration, for their owner only. Only a server's have the authority's key."""
+        """Exported files are a valid configuration, for their owner only. Only a server's have the authority's key."""
         for name, role, days in (("server1", "server", 364), ("client1", "client", 29)):
             target, credentials = self.root / f'for "{name}"', self.credentials[name]
             outcome = self.export(name, target)

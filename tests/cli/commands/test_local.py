@@ -48,7 +48,7 @@ class ValidateTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.err), (1, "-config-format must be either 'hcl' or 'json\n"))
 
     def test_nothing(self) -> None:
-        """It is an error to name no file."""
+        """C{validate} fails if no file is named."""
         outcome = invoke("validate")
         self.assertEqual((outcome.status, outcome.err), (1, "Must specify at least one config file or directory\n"))
 

@@ -93,7 +93,7 @@ class LockTests(SynchronousTestCase):
             self.assertEqual(sent(agent)[-1], DESTROY)
 
     def test_sessions(self):
-        """That of a semaphore does not end with its node."""
+        """The session of a semaphore does not end with its node, unlike that of a lock."""
         for limit, fields in (
             (1, {"LockDelay": "15000ms", "Behavior": "release"}),
             (2, {"LockDelay": "0ms", "Behavior": "delete", "NodeChecks": []}),

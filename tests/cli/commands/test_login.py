@@ -13,7 +13,7 @@ class SinkTests(SynchronousTestCase):
     """The file for the token."""
 
     def test_missingFolders(self) -> None:
-        """Its folders are created, as by Consul's command."""
+        """The missing folders of the token file are created, as by Consul's command."""
         bearer, sink = Path(self.mktemp()), Path(self.mktemp(), "new", "token")
         bearer.write_text("jwt")
         agent = FakeAgent({"POST /v1/acl/login": answer('{"SecretID": "secret"}')})

@@ -77,7 +77,7 @@ class AutopilotTests(SynchronousTestCase):
         self.assertEqual(sent, {**CONFIG, "MinQuorum": 3, "CleanupDeadServers": False})
 
     def test_setConfigRaced(self) -> None:
-        """It is an error if the settings have changed since they were read."""
+        """C{set-config} fails if the settings have changed since they were read."""
         agent = FakeAgent({f"GET {PATH}": answer(json.dumps(CONFIG)), f"PUT {PATH}?cas=7": answer("false\n")})
         found = invoke("operator", "autopilot", "set-config", "-min-quorum=3", agent=agent)
         self.assertEqual(found.status, 1)

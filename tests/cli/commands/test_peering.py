@@ -149,7 +149,7 @@ class PeeringTests(SynchronousTestCase):
         self.assertEqual(json.loads(invoke("peering", "list", "-format=json", agent=agent).out), [EAST, WEST])
 
     def test_listOfNone(self) -> None:
-        """It is no failure if there are no peerings."""
+        """C{peering list} succeeds if there are no peerings."""
         agent = FakeAgent({"GET /v1/peerings": lambda request: answer("[]")})
         outcome = invoke("peering", "list", agent=agent)
         self.assertEqual((outcome.status, outcome.out), (0, b"There are no peering connections.\n"))
@@ -191,7 +191,7 @@ class PeeringTests(SynchronousTestCase):
             self.assertEqual(outcome.err, "Invalid format, valid formats are {json|pretty}\n")
 
     def test_unknown(self) -> None:
-        """It is an error if the peering does not exist."""
+        """C{peering read} and C{peering exported-services} fail if the peering does not exist."""
         agent = FakeAgent({"GET /v1/peering/none": lambda request: answer("Peering not found", 404)})
         for command in ("read", "exported-services"):
             outcome = invoke("peering", command, "-name=none", agent=agent)

@@ -78,7 +78,7 @@ class RecoverTests(SynchronousTestCase):
         self.assertFalse(self.peers.exists())
 
     def test_refused(self) -> None:
-        """It is an error if an agent runs, if there is no data, and if there is no data directory."""
+        """C{raft recover} fails if an agent runs, if there is no data, and if there is no data directory."""
         self.assertIn("there is nothing to recover", self.recover("-alone").err)
         self.directory.open()
         self.addCleanup(self.directory.close)

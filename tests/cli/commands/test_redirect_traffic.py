@@ -49,7 +49,7 @@ class RuleTests(SynchronousTestCase):
         return [line[3:] for line in outcome.out.decode().splitlines() if line.startswith("-A ")]
 
     def test_exclusions(self) -> None:
-        """They stand before the redirection, and may be names and ranges."""
+        """Exclusions stand before the redirection, and may be names and ranges."""
         words = "-exclude-uid root -exclude-outbound-cidr 10.1.2.3/8,192.0.2.1 -exclude-outbound-port 80:90"
         self.assertEqual(
             self.rules(*PORT, "-exclude-inbound-port", "22", *words.split()),
@@ -136,7 +136,7 @@ class ErrorTests(SynchronousTestCase):
             self.assert_fails(redirect(*words), text)
 
     def test_registration(self) -> None:
-        """It must be a proxy's, with valid ports."""
+        """The registration that C{-proxy-id} names must be a proxy's, with valid ports."""
         for registration, text in (
             ({"Port": 80}, "service p is not a proxy service"),
             (

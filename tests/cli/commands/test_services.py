@@ -127,7 +127,7 @@ class DeregisterTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.out), (0, b"Deregistered service: web-2\n"))
 
     def test_errors(self) -> None:
-        """It is an error to name both files and an ID. An error of the agent is shown."""
+        """C{services deregister} needs either files or an ID, not both. An error of the agent is shown."""
         for words, text in (
             ([], "Service deregistration requires at least one argument or -id.\n"),
             (["-id=a", "f"], "Service deregistration requires arguments or -id, not both.\n"),

@@ -11,9 +11,9 @@ class IsolatedTests(SynchronousTestCase):
     """The tests of C{cloud_cases}."""
 
     def test_cases(self) -> None:
-        """They pass where no other machine can be reached."""
+        """The tests of C{cloud_cases} pass where no other machine can be reached."""
         run_isolated(self, "tests.interop.clouds.cloud_cases", "botocore", "kubernetes", "moto")
 
     def test_libraries(self) -> None:
-        """So do the tests of C{library_cases}."""
+        """The tests of C{library_cases} pass where no other machine can be reached."""
         run_isolated(self, "tests.interop.clouds.library_cases", "botocore", "kubernetes")

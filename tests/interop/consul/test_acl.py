@@ -110,7 +110,7 @@ class ConsulACLTests(ConsulServerTestCase):
             self.assertEqual([link.name for link in held.roles or ()], [link["Name"] for link in shown["Roles"]])
 
     async def test_read(self) -> None:
-        """It restores our state from a snapshot, and accepts our tokens."""
+        """Consul's server restores our ACL state from a snapshot, and accepts our tokens."""
         leader = await self.leader(await self.start_ours())
         manager = BUILTIN_POLICIES[MANAGEMENT]
         role = ACLRole(id=uuid(1), name="managers", policies=(ACLLink(id=MANAGEMENT),))

@@ -90,7 +90,9 @@ class AgentTests(ProcessTestCase):
         self.assertEqual(self.value("b"), b"anew")
 
     def test_healthByGRPC(self) -> None:
-        """It follows a service's health by a subscription, and answers its blocking queries after each change."""
+        """
+        Consul's agent follows a service's health by a subscription, and answers blocking queries after each change.
+        """
         seen = self.get("/v1/health/service/web?cached")
         self.assertEqual(seen.headers.get("x-consul-query-backend"), "streaming", seen)
         self.assertEqual([one["Node"]["Node"] for one in seen.json()], ["theirs"])

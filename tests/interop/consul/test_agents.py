@@ -309,7 +309,7 @@ class ServerTests(TestCase):
         return self.ask("Catalog.Register", request)
 
     async def test_everyMethod(self) -> None:
-        """It supports all methods that our agents use, and we can decode its answers."""
+        """Consul's server supports all methods that our agents use, and we can decode its answers."""
         service = NodeService(id="web1", service="web", port=80, address="10.9.9.9")
         await self.ask(
             "Catalog.Register", RegisterRequest(datacenter="dc1", node="n", address="10.0.0.1", service=service)

@@ -95,7 +95,10 @@ class LostConsulTests(ConsulPrimaryTestCase):
     """Our datacenter replaces theirs as the primary."""
 
     def test_promotion(self) -> None:
-        """It keeps the trust domain, the old root and the copies, and signs with a new root. Consul can follow it."""
+        """
+        Our promoted datacenter keeps the trust domain, the old root and the copies, and signs with a new root. Consul
+        can follow it.
+        """
         before = self.succeed(self.ask, "GET", "connect/ca/roots")
         self.their_process.kill()
         self.stopped(self.our_process)

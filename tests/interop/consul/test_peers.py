@@ -110,7 +110,7 @@ class OurClientTests(BesideConsul):
         return process
 
     def test_asked(self) -> None:
-        """It shows the peerings of their server, and forwards changes to it."""
+        """Our client agent shows the peerings of Consul's server, and forwards changes to it."""
         self.until(lambda: self.ask("PUT", f"/v1/agent/join/{self.their_host}").status == 200)
         body = json.dumps({"PeerName": "far", "Meta": {"a": "b"}})
         self.until(lambda: self.ask("POST", "/v1/peering/token", body).status == 200)
@@ -128,7 +128,7 @@ class ClientTests(BesideConsul):
     """A client agent of theirs, whose server is ours."""
 
     def test_asked(self) -> None:
-        """It shows the peerings and exported services of our server, and forwards changes to it."""
+        """Consul's client agent shows the peerings and exported services of our server, and forwards changes to it."""
         shared = [{"Name": "web", "Consumers": [{"Peer": "far"}]}]
         body = {"Kind": "exported-services", "Name": "default", "Services": shared}
         self.until(lambda: self.ask("PUT", "/v1/config", json.dumps(body)).status == 200)

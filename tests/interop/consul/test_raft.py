@@ -99,7 +99,7 @@ class ConsulRaftTests(ConsulServerTestCase):
         self.assertEqual(heard.missing, [])
 
     async def test_itFollowsOurs(self) -> None:
-        """It gets our leader's snapshot and log entries, and counts for the quorum."""
+        """Consul's server gets our leader's snapshot and log entries, and counts for the quorum."""
         ours = await self.start_ours()
         leader = await self.leader(ours)
         await gatherResults([leader.put(b"k%d" % n, b"v") for n in range(1500)])
@@ -117,7 +117,8 @@ class ConsulRaftTests(ConsulServerTestCase):
 
     async def test_itLeadsOurs(self) -> None:
         """
-        It becomes the leader by a transfer, and our servers get its log entries, also those that are split into chunks.
+        Consul's server becomes the leader by a transfer, and our servers get its log entries, also those that are split
+        into chunks.
         """
         ours = await self.start_ours()
         leader = await self.leader(ours)

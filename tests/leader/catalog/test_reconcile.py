@@ -353,7 +353,7 @@ class ReconcileTests(SynchronousTestCase):
         self.assertEqual((self.health("a"), self.health("c")), ("passing", "passing"))
 
     def test_raftRefuses(self) -> None:
-        """So is a failed change of the group."""
+        """A failed change of the Raft group is retried soon."""
         self.raft.broken = True
         self.lead(server("b"))
         self.assertNotIn(node_id("b"), self.raft.servers)

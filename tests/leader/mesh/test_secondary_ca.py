@@ -24,7 +24,7 @@ class SecondaryTests(TwoAuthoritiesTestCase):
     """L{SecondaryAuthority}."""
 
     def test_begins(self) -> None:
-        """It has the primary's root and its own intermediate certificate, which the next leader also uses."""
+        """A secondary has the primary's root and its own intermediate certificate, which the next leader also uses."""
         self.authority.startService()
         ours, theirs = self.roots(), self.roots(self.primary)
         self.assertEqual((ours.trust_domain, ours.active_root_id), (theirs.trust_domain, theirs.active_root_id))
@@ -117,7 +117,7 @@ class SecondaryTests(TwoAuthoritiesTestCase):
 
     def test_configured(self) -> None:
         """
-        It has its own configuration: new lifetimes only change the configuration, a new key type also the certificate.
+        A secondary has its own CA configuration: new lifetimes keep its intermediate, and a new key size replaces it.
         """
         self.authority.startService()
         before = self.check_leaf()[1]
@@ -147,14 +147,14 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         self.assertEqual((leaf.not_valid_after_utc - leaf.not_valid_before_utc).seconds, 7200)
 
     def test_newKeyWithoutPrimary(self) -> None:
-        """It refuses settings that need a new intermediate certificate, and signs as before."""
+        """Without the primary, a secondary refuses settings that need a new intermediate, and signs as before."""
         self.lead_without_primary()
         before = self.check_leaf()[1]
         self.failureResultOf(self.configure(self.served, PrivateKeyBits=384), InvalidRequest)
         self.assertEqual(self.check_leaf()[1], before)
 
     def test_otherIntermediateWithoutPrimary(self) -> None:
-        """It needs the primary for a provider that has no intermediate certificate, or another one."""
+        """A secondary needs the primary for a provider that has no intermediate certificate, or another one."""
         self.lead_without_primary()
         for pem in ("", self.roots().roots[0].root_cert):
             self.patch(secondary_ca, "current_intermediate", lambda provider, pem=pem: succeed(pem))
@@ -190,7 +190,7 @@ class NoKeyIdentifierTests(TwoAuthoritiesTestCase):
         self.check_leaf()
 
     def test_replacedByOlderPrimary(self) -> None:
-        """It also follows a primary that leaves the key ID of the replaced root empty, as Consul and 0.9.0 do."""
+        """A secondary follows a primary that leaves the key ID of the replaced root empty, as Consul and 0.9.0 do."""
         self.patch(root_records, "_unannounced", lambda root: root)
         self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
         self.check_leaf()

@@ -234,7 +234,7 @@ class TokenTests(FoundedTestCase):
         self.assertEqual(len(self.server.store.tables.acl.policies.rows), 2)
 
     def test_replicationToken(self):
-        """It is replaced once after each loss, but not while the datacenter changes its role."""
+        """The global tokens are replaced once after each loss, but not while the datacenter changes its role."""
         self.write()
         self.start(ReplicationTokenDuty(self.writer))
         self.assertEqual(self.writer.cluster, self.founding.cluster)

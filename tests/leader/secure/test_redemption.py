@@ -43,7 +43,10 @@ class RedemptionTests(SecuredClusterTestCase):
         self.assertNotIn(applicant.invitation.secret, "".join(row.value for row in rows.values()))
 
     def test_otherRoleOrDatacenter(self):
-        """These refusals do not use the invitation, and a repeated request cannot change the role either."""
+        """
+        A request for another role or datacenter is refused without using the invitation, and a repeated request cannot
+        change the role either.
+        """
         self.start()
         applicant = self.applicant()
         for _ in range(2):
@@ -184,7 +187,10 @@ class RedemptionTests(SecuredClusterTestCase):
 
     @slow
     def test_expiredOrDeleted(self):
-        """They fail at each server: one with a slow clock, one whose state lacks the deletion, and a former leader."""
+        """
+        Expired and deleted invitations fail at each server: one with a slow clock, one whose state lacks the deletion,
+        and a former leader.
+        """
         cluster = self.start(3)
         expired = self.applicant("expired", TTL="1s")
         for follower in self.followers():

@@ -158,7 +158,7 @@ class SecuredTests(_MethodTestCase):
     """The methods of secured clusters."""
 
     def test_notSecured(self):
-        """They need a secured cluster, and a known operation."""
+        """The methods for the authority and gossip keys need a secured cluster, and a known operation."""
         methods = ("Operator.AuthorityStatus", "Operator.RotateGossipKeys")
         for method in methods:
             self.assertRefused("started with -secure", self.call, method)

@@ -112,7 +112,7 @@ class LargeRemovalTests(SynchronousTestCase):
         self.verify_split("Catalog.Deregister", DeregisterRequest(datacenter="dc1", node="Big", check_id="serfHealth"))
 
     def test_failure(self) -> None:
-        """Such a check becomes critical."""
+        """The failure of a check with many sessions is split into several commands."""
         self.verify_split("Catalog.Register", registration("Big", "serfHealth", "critical"))
 
     def test_notSplit(self) -> None:

@@ -151,7 +151,7 @@ class ResultTests(SynchronousTestCase):
         self.assertEqual(cluster.names(), ["api"])
 
     def test_destinations(self) -> None:
-        """They have their own list, by the same rules."""
+        """Destinations have their own list of implicit upstreams, by the same rules as services."""
         cluster = Cluster("deny")
         for name in "bank", "mail":
             cluster.put("service-defaults", name, Destination=OUTSIDE)
@@ -309,7 +309,7 @@ class WakingTests(SynchronousTestCase):
         self.assertEqual([row.service.id for row in self.successResultOf(waiting).value], ["out"])
 
     def test_manual_address(self) -> None:
-        """It reaches those that wait for the service's discovery chain, and no others."""
+        """A manual virtual address wakes the queries that wait for the service's discovery chain, and no others."""
         cluster = Cluster("allow")
         cluster.commit(Command.CONNECT_CA, CARequest(op="set-config", config=CAConfiguration(cluster_id="1234")))
         for name in "db", "api":

@@ -39,7 +39,7 @@ class ChoiceTests(SynchronousTestCase):
         self.assertRaises(ValueError, self.chosen, "http://web/", HTTP_PROXY="p:1", REQUEST_METHOD="GET")
 
     def test_thisHost(self) -> None:
-        """This host is never reached by a proxy."""
+        """Localhost and loopback addresses are never reached through a proxy."""
         for host in ("localhost", "127.0.0.1", "127.9.9.9", "[::1]", "localhost:8500"):
             self.assertEqual(self.chosen(f"http://{host}/", HTTP_PROXY="p:1"), "", host)
 

@@ -33,7 +33,7 @@ class CurrentAuthoritiesTests(SynchronousTestCase):
         self.assertTrue(current.is_outdated)
 
     def test_fixedTime(self):
-        """They are never outdated if all verifications have a fixed time."""
+        """The current authorities are never outdated if all verifications have a fixed time."""
         current = CurrentAuthorities(self.roots, self.now)
         self.now += 100
         self.assertFalse(current.is_outdated)

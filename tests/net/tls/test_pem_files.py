@@ -60,7 +60,7 @@ class ReaderTests(SynchronousTestCase):
             self.assertEqual(found, [LEAF[0], INTERMEDIATE[0], OTHER[0], ROOT[0]], form)
 
     def test_commandsAndClient(self):
-        """They trust all authorities, and present the whole chain."""
+        """The commands and the client trust all authorities of a PEM file, and present the whole chain."""
         plain = Path(self.mktemp())
         plain.write_bytes(certificate_pem(LEAF[0]) + certificate_pem(INTERMEDIATE[0]) + key_pem(LEAF[1]))
         for form, chain, key, ca in self.saved():

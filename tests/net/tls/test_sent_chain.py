@@ -38,16 +38,18 @@ class SentChainTests(SynchronousTestCase):
         self.assertIn(INTERMEDIATE[0], sent_authorities(identity(SERVER, ROOT, INTERMEDIATE)))
 
     def test_intermediateNamedLikeRoot(self):
-        """It is also sent if only its signature shows that it is no root."""
+        """An intermediate certificate is sent if only its signature shows that it is no root."""
         renewed = authority("Root", ROOT, ca=True)
         self.assertIn(renewed[0], sent_authorities(identity(authority("server", renewed), renewed)))
 
     def test_rootNamedLikeIntermediate(self):
-        """It is also sent if a trusted root has its name."""
+        """An intermediate certificate is sent although a trusted root has its name."""
         self.assertIn(INTERMEDIATE[0], sent_authorities(identity(SERVER, authority("Intermediate"), INTERMEDIATE)))
 
     def test_nameInOtherCase(self):
-        """It is also sent if only another root has the issuer's exact name. OpenSSL ignores the case of names."""
+        """
+        An intermediate is sent if only another root has the issuer's exact name. OpenSSL ignores the case of names.
+        """
         other = authority("INTERMEDIATE")
         server = authority("server", (other[0], INTERMEDIATE[1]))
         self.assertIn(INTERMEDIATE[0], sent_authorities(identity(server, other, INTERMEDIATE)))

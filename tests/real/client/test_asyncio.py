@@ -65,7 +65,7 @@ class AsyncioTests(AgentTestCase):
         asyncio.run(main())
 
     def test_errors(self) -> None:
-        """They are raised where the result is awaited."""
+        """The client's errors are raised where the result is awaited."""
 
         async def main() -> None:
             async with self.client() as client:

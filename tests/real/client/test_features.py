@@ -72,7 +72,7 @@ class PageTests(AgentTestCase):
         self.started(kv_events={"enabled": True})
 
     def test_examples(self) -> None:
-        """They print what their comments say."""
+        """The examples of C{client-features.md} print what their comments say."""
         page = PAGE.with_name("client-features.md").read_text()
         code = "\n".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL))
         program = self.run_program(sys.executable, "-c", code, env={"CONSUL_HTTP_ADDR": self.address})

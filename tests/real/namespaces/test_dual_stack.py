@@ -24,7 +24,7 @@ class NamespaceTests(SynchronousTestCase):
     """Starts the tests below."""
 
     def test_inNamespace(self) -> None:
-        """They pass."""
+        """C{DualStackTests} pass in a network namespace of their own."""
         run_isolated(self, f"{__name__}.DualStackTests")
 
 

@@ -31,7 +31,7 @@ class LongTextTests(SynchronousTestCase):
             self.assertIn("Malformed constraint", found[:100])
 
     def test_versionAtProxy(self) -> None:
-        """It is also refused when the configuration of a proxy is built."""
+        """A long malformed version constraint is refused when the configuration of a proxy is built."""
         for text in MALFORMED_VERSIONS:
             self.assertRaises(BadSetting, satisfies, "1.30.0", text)
 

@@ -102,7 +102,7 @@ class AskingTests(TransportTestCase):
     """The client side."""
 
     def test_provides(self) -> None:
-        """It provides the interface for the consensus module."""
+        """The transport provides L{IRaftTransport}."""
         verifyObject(IRaftTransport, self.transport)
 
     def test_answersInOrder(self) -> None:
@@ -367,7 +367,7 @@ class ServingTests(TransportTestCase):
         self.assertEqual((len(answers(self.wire)), len(answers(other))), (1, 0))
 
     def test_timeoutNow(self) -> None:
-        """It is confirmed immediately, with an empty header, and passed to the core."""
+        """C{TimeoutNow} is confirmed immediately, with an empty header, and passed to the core."""
         self.ask(TimeoutNow())
         self.assertEqual(self.wire.take(), encode_reply(TimeoutNow(), NOBODY))
         self.assertEqual(self.heard.messages, [(B.id, TimeoutNow())])

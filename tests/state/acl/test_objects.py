@@ -70,7 +70,7 @@ class BootstrapTests(ACLTestCase):
         return self.it.apply(Command.ACL_BOOTSTRAP, request)
 
     def test_once(self) -> None:
-        """It is created once, and again only with the index of the last time."""
+        """The bootstrap token is created once, and again only with the index of the last time."""
         self.assertEqual(self.it.store.acl_tokens.bootstrap_index, 0)
         self.done(self.bootstrap(1))
         self.assertEqual(self.it.store.acl_tokens.bootstrap_index, 1)
@@ -317,7 +317,7 @@ class RoleTests(ACLTestCase):
         self.done(self.it.role(3, policies=(ACLLink(id=uuid(4)),), allow_missing_links=True))
 
     def test_templatedPolicies(self) -> None:
-        """They get the id of their template, which must exist and have its variables."""
+        """A role's templated policies get the ID of their template, which must exist and have its variables."""
 
         def give(name: str, variable: str | None = None) -> Any:
             variables = None if variable is None else ACLTemplatedPolicyVariables(name=variable)

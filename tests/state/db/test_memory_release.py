@@ -21,7 +21,9 @@ class ClearingTests(SynchronousTestCase):
 
     @slow
     def test_freed(self) -> None:
-        """Its tables are freed without the garbage collector; returned data and waiting queries stay valid."""
+        """
+        The old state's tables are freed without the garbage collector; returned data and waiting queries stay valid.
+        """
         it = Driven()
         for number in range(3 * STEP_ROWS):
             it.kv("set", b"k%04d" % number, b"v")

@@ -75,7 +75,9 @@ class WritingTests(SynchronousTestCase):
         self.assertEqual(self.kv.index, 7)
 
     def test_deletedTreeWakes(self) -> None:
-        """It wakes watches on a deleted key, or on a prefix of one, and no others, whatever the size of the tree."""
+        """
+        C{delete-tree} wakes watches on a deleted key, or on a prefix of one, and no others, whatever the tree's size.
+        """
         for keys_min in (0, tables.TREE_KEYS_MIN):
             self.patch(tables, "TREE_KEYS_MIN", keys_min)
             it = Driven()

@@ -46,7 +46,9 @@ class TreeTests(SynchronousTestCase):
         self.assertEqual(sorted(self.it.store.tables.kv.rows), [b"t/50", b"u"])
 
     def test_reapedTombstones(self) -> None:
-        """They are ignored immediately, for indexes and in snapshots, although their rows are removed later."""
+        """
+        Reaped tombstones are ignored at once, for indexes and in snapshots, although their rows are removed later.
+        """
         for number in range(20):
             self.it.kv("set", b"t/%02d" % number)
         for number in range(10):

@@ -187,7 +187,7 @@ class HistoryTests(SynchronousTestCase):
         self.assertRaises(EventsGone, following.events, 14)
 
     def test_age(self) -> None:
-        """So is the age. When nothing is left, the history goes on with the next event."""
+        """The age of kept events is limited. When nothing is left, the history goes on with the next event."""
         following = self.writing(20, HistoryLimits(seconds=50.0), seconds=10)
         self.assertEqual([event[0] for event in following.events(15)], [16, 17, 18, 19, 20])
         self.assertRaises(EventsGone, following.events, 14)
@@ -199,7 +199,10 @@ class HistoryTests(SynchronousTestCase):
         self.assertEqual(len(following.events(20)), 1)
 
     def test_bytes(self) -> None:
-        """So is the size. Each event has its value and the one before, in base64: four thirds of a unit together."""
+        """
+        The size of the history is limited. Each event has its value and the one before, in base64: four thirds of a
+        unit together.
+        """
         following = Following(limits=HistoryLimits(bytes=4 * SIZE_UNIT))
         for number in range(20):
             following.kv("set", b"a", b"%d" % number + b"x" * (SIZE_UNIT // 2))

@@ -86,7 +86,7 @@ class ConfigurationTests(DrivenTestCase):
     """The configuration of the CA."""
 
     def test_set(self) -> None:
-        """It keeps its CreateIndex, and the cluster's id if none is given."""
+        """A new CA configuration keeps the C{CreateIndex}, and the cluster's ID if none is given."""
         self.assertIsNone(self.ca("set-config", config=CAConfiguration(cluster_id="c", provider="x")))
         first = self.it.index
         self.ca("set-config", config=CAConfiguration(provider="y"))
@@ -107,7 +107,7 @@ class BuiltinTests(DrivenTestCase):
     """The stored state of the built-in CA."""
 
     def test_states(self) -> None:
-        """They are set and deleted by id."""
+        """The states of the built-in CA are set and deleted by ID."""
         self.assertIs(self.ca("set-provider-state", provider_state=CAConsulProviderState(id="p")), True)
         first = self.it.index
         self.ca("set-provider-state", provider_state=CAConsulProviderState(id="p", root_cert="r"))
@@ -145,7 +145,7 @@ class FederationTests(DrivenTestCase):
         return self.it.apply(Command.FEDERATION_STATE, request)
 
     def test_kept(self) -> None:
-        """They are stored by datacenter, ignoring case; the primary's index is kept, or set."""
+        """Federation states are stored by datacenter, ignoring case; the primary's index is kept, or set."""
         self.assertIs(self.ask("upsert", datacenter="dc2"), True)
         first = self.it.index
         row = self.tables.federation_states.rows["dc2"]

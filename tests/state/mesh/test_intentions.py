@@ -80,7 +80,7 @@ class IntentionTests(EntriesTestCase):
         self.assertIn("cannot use legacy intention API", str(self.older("create", "web", "i3", OLD)))
 
     def test_read(self) -> None:
-        """They are sorted by precedence: exact names, then any source, then any destination."""
+        """Intentions are sorted by precedence: exact names, then any source, then any destination."""
         for source, destination, action in (
             ("*", "*", "deny"),
             ("web", "*", "allow"),

@@ -83,7 +83,7 @@ class GatewayTests(SynchronousTestCase):
             seen = index
 
     def test_waitingForABatch(self) -> None:
-        """It is woken even if the change also removes the link to the gateway."""
+        """A blocking query for a mesh service is woken even if the change also removes the link to the gateway."""
         self.register("bank")
         self.register("out", kind="terminating-gateway")
         self.write("terminating-gateway", "out", Services=[{"Name": "*"}])

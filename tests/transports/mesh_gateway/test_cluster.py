@@ -139,7 +139,10 @@ class SingleServerTests(FederationTestCase):
 
     @slow
     def test_primaryRestarts(self) -> None:
-        """It reaches the secondary again as soon as it has loaded its gateways, although that has noticed nothing."""
+        """
+        A restarted primary reaches the secondary as soon as it has loaded its gateways, although the secondary has
+        noticed nothing.
+        """
         keep_gossip_files(self, self.primary)
         self.federate()
         self.cluster.advance(5)

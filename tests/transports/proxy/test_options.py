@@ -30,7 +30,7 @@ class OptionsTests(SynchronousTestCase):
             self.assertEqual(read_proxy({"url": url}), proxy)
 
     def test_invalidUrls(self) -> None:
-        """They are refused, and neither the error nor its traceback has a part of the password."""
+        """Invalid proxy URLs are refused, and neither the error nor its traceback has a part of the password."""
         for url in (
             *("", "proxy:3128", "me:secret@proxy:3128", "https://me:secret@proxy:3128", "http://me:secret@proxy"),
             *("http://me:secret", "http://me:secret/x@proxy:1", "http://me:[secret]@proxy:1", "http://me:secret@:1"),

@@ -80,7 +80,7 @@ class CrashTests(GroupTestCase):
             self.assertEqual(start(path, backend), (words, True))
 
     def test_warning(self) -> None:
-        """It lasts until the copy is deleted."""
+        """The warning about a Raft log that was set aside lasts until the copy is deleted."""
         group, _ = self.crashed_during_restore(ONE_SEGMENT)
         path, warnings = group.paths[0], AgentWarnings()
         with group.running() as leader:
@@ -139,7 +139,7 @@ class ForeignFilesTests(GroupTestCase):
             self.assertEqual(start(own.paths[0], ONE_SEGMENT), (own.words, True))
 
     def test_olderSnapshotWithSameID(self) -> None:
-        """It is from 0.3.0, and would erase entries of a later term that the server has applied."""
+        """A foreign snapshot from 0.3.0 is refused if it would erase applied entries of a later term."""
         own, other = self.group(), self.group("two", ids_of="own")
         own.run(1)
         own.run(10)
@@ -163,7 +163,7 @@ class ForeignFilesTests(GroupTestCase):
         self.assert_refused(group.paths[0], "peers.json", group.ids[0])
 
     def test_olderVote(self) -> None:
-        """Its term is that of the log, but the server has voted since."""
+        """An older copy of the vote is refused although its term is that of the log, if the server has voted since."""
         group = self.group()
         group.run(1)
         path = group.paths[0]
@@ -245,7 +245,10 @@ class IntendedChangesTests(GroupTestCase):
         self.assertEqual(start(group.paths[0], ONE_SEGMENT), (group.words, False))
 
     def test_formerReleaseInBetween(self) -> None:
-        """It has left raft-progress as it was, while the log went on, was compacted, and was replaced."""
+        """
+        A server starts after a former release has left C{raft-progress} as it was, while the log went on, was
+        compacted, and was replaced.
+        """
         group = self.group(size=3, backend=MANY_SEGMENTS)
         group.run(3)
         path = group.paths[0]

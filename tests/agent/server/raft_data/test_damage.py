@@ -125,7 +125,7 @@ class DamageTests(SynchronousTestCase):
         self.assertEqual(self.wrong_results(3, ONE_SEGMENT), set())
 
     def test_groupIDs(self) -> None:
-        """They also tell clusters apart whose servers have the same IDs."""
+        """Group IDs tell the files of two clusters apart, although their servers have the same IDs."""
         self.assertEqual(self.wrong_results(3, ONE_SEGMENT, has_id=True), set())
 
     def test_plugin(self) -> None:
@@ -136,6 +136,8 @@ class DamageTests(SynchronousTestCase):
         self.assertEqual(self.wrong_results(1, ONE_SEGMENT, has_snapshots=False, killed=True), set())
 
     def test_formerRelease(self) -> None:
-        """Its files cannot show that the log is an older copy."""
+        """
+        The files of a former release cannot show that the log is an older copy. No other damage gives a wrong result.
+        """
         expected = {"raft from older", "raft/000000000001.log from older"}
         self.assertEqual(self.wrong_results(1, ONE_SEGMENT, former=True), expected)
