@@ -193,7 +193,7 @@ class RunningTests(TestCase):
 
     @slow
     async def test_meshRegistrationEndsFirst(self) -> None:
-        """The same holds for a port of the mesh."""
+        """In each order of an application's services, the agent keeps no instance of a mesh port for its next start."""
         for order in (list, reversed):
             agent = self.make({**SERVER, "data_dir": (directory := self.mktemp())})
             client = Client(agent.addresses["http"][0], idle_max=0, network=DirectNetwork(reactor))

@@ -27,7 +27,7 @@ class PluginTests(SynchronousTestCase):
     """How twist finds us."""
 
     def test_found(self) -> None:
-        """There is one plugin of this name, and it makes its options."""
+        """Twisted finds one plugin named C{txconsul}, which makes its options."""
         (plugin,) = [one for one in getPlugins(IServiceMaker) if one.tapname == "txconsul"]
         self.assertIsInstance(plugin.options(), Options)
 

@@ -44,7 +44,9 @@ class RestrictionTests(SynchronousTestCase):
                 self.assertEqual(found(GRANTS + block % rule), [], block % rule)
 
     def test_defaultAllow(self) -> None:
-        """Then a rule to read takes the permission to write away."""
+        """
+        If the default is to allow, a rule to read in a block is found, since it takes the permission to write away.
+        """
         text = 'namespace "a" { node_prefix "" { policy = "read" } }'
         self.assertEqual((len(found(text)), len(found(text, default=True))), (0, 1))
 

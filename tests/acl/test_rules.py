@@ -44,7 +44,7 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(read_rules(" " * 3_000_000 + 'ACL = "read"').cluster, {"acl": "read"})
 
     def test_json(self) -> None:
-        """The same in JSON, with names in one object or in a list."""
+        """Rules in JSON are read, with names in one object or in a list."""
         one = ACLRule("web", "read"), ACLRule("api", "write")
         for text in (
             '{"service": {"web": {"policy": "read"}, "api": {"policy": "write"}}}',

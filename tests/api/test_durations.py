@@ -49,7 +49,7 @@ class NumberTests(AgentTestCase):
         self.put("check/register", {**check, "Timeout": 5}, 400)
 
     def test_override(self) -> None:
-        """The same for the overrides of a discovery chain."""
+        """A small number without a unit is refused in the overrides of a discovery chain."""
         answer = self.asking.ask("POST", "/v1/discovery-chain/a", b'{"OverrideConnectTimeout": 5}')
         self.assertEqual(answer.status, 400)
         self.assertIn(b'write "5s"', answer.body)  # type: ignore[arg-type]

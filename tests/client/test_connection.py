@@ -273,7 +273,9 @@ class WatchTests(ClientTestCase):
         self.assertLess(len(logs.output), 5)
 
     def test_afterCut(self) -> None:
-        """The same if nothing tells the program that its connection is gone."""
+        """
+        A watch goes on within seconds after an outage, even if nothing tells the program that its connection is gone.
+        """
         waiting = self.waiting("colour")
         self.cluster.advance(1)
         with self.assertLogs(LOG, "WARNING"):

@@ -274,7 +274,7 @@ class LateBodyTests(HolderTestCase):
         return finished
 
     def test_warning(self) -> None:
-        """There is one warning, however long the body goes on."""
+        """A body that goes on after its lock is lost causes one warning, however long it runs."""
         self.lose(self.client.lock("jobs"), 60)
         (warning,) = self.warnings("still runs")
         self.assertRegex(warning, r"^lock jobs was lost 5 s ago.*lock\.check\(\)")

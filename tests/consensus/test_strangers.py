@@ -70,7 +70,7 @@ class StrangerTests(SynchronousTestCase):
         self.assertAlike([b"x", b"y"])
 
     def test_restarted(self) -> None:
-        """The same after a restart."""
+        """A leader that has restored a snapshot alone gets the group's state when it returns after a restart."""
         self.restoreAlone()
         self.first.crash()
         self.network.heal()

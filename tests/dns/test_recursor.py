@@ -112,7 +112,7 @@ class SkippingTests(_RecursorsTestCase):
         self.assertEqual((self.answered_by("db.corp", 1.2), self.warnings), (1, []))
 
     def test_onlyInternalNames(self) -> None:
-        """Nor is one that responds only for its own zone: the probe repeats a name of it."""
+        """A recursor that responds only for its own zone is not skipped: the probe repeats a name of that zone."""
         self.delays[FIRST] = only_corp(0.5)
         self.assertEqual(self.answered_by("db.corp", 0.7), 1)
         self.assertEqual(self.answered_by("a.example", 4.2), 2)

@@ -349,7 +349,7 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual((len(self.answers()), self.transport.connected), (1, False))
 
     def test_halfCloseForwarded(self) -> None:
-        """Otherwise it is closed after the last response."""
+        """After a half-close, a connection with forwarded queries is closed after the last response."""
         self.asking = Asking(recursors=(("192.0.2.1", 53),))
         self.stream, self.transport = self.connect()
         self.half_close("www.example.com", 2)
@@ -368,7 +368,7 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual((len(self.answers()), self.transport.connected), (70, False))
 
     def test_halfCloseUnread(self) -> None:
-        """One that never reads its last responses does not keep its connection."""
+        """A client that half-closes and never reads its last responses does not keep its connection."""
         self.transport.abortConnection, self.transport.loseConnection = self.transport.loseConnection, lambda: None
         self.half_close("web.service.consul", 1)
         self.asking.served.clock.advance(IDLE_SECONDS)

@@ -236,7 +236,7 @@ class WaitingTests(SynchronousTestCase):
         answered()
 
     def test_noWakeUpIsLostOfAccessControl(self) -> None:
-        """The same for tokens, policies, roles, auth methods and binding rules."""
+        """No blocking query for tokens, policies, roles, auth methods or binding rules misses a change."""
 
         @settings(max_examples=EXAMPLES)
         @given(st.lists(acl_commands, min_size=1, max_size=20))

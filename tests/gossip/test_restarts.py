@@ -111,7 +111,7 @@ class RestartTests(SynchronousTestCase):
         self.assertEqual(self.open("web").core.swim.me.incarnation, 9)
 
     def test_leftAsAnotherProgram(self) -> None:
-        """The same holds after a run of a program that does not store its incarnation."""
+        """A node stays in the pool after a run of a program that does not store its incarnation."""
         self.suspect(7)
         self.leave()
         lines = self.path.read_bytes().splitlines(keepends=True)

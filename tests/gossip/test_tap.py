@@ -36,7 +36,7 @@ class OptionsTests(SynchronousTestCase):
     """The options."""
 
     def test_found(self) -> None:
-        """There is one plugin with this name, with these options."""
+        """Twisted finds one plugin named C{txconsul-gossip}, which makes L{GossipOptions}."""
         (plugin,) = [one for one in getPlugins(IServiceMaker) if one.tapname == "txconsul-gossip"]
         self.assertIsInstance(plugin.options(), GossipOptions)
 

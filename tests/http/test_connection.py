@@ -58,7 +58,7 @@ class AnswerTests(Case):
         self.assertTrue(transport.disconnecting)
 
     def test_closeAfterWaiting(self) -> None:
-        """The same for an answer that takes time."""
+        """C{Connection: close} is honoured for an answer that takes time; what follows is not answered."""
         protocol, transport = self.open()
         protocol.dataReceived(get(b"/wait", b"Connection: close") + get(b"/b"))
         self.assertFalse(transport.disconnecting)

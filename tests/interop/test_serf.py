@@ -272,7 +272,7 @@ class SerfTests(TestCase):
 
     @inlineCallbacks
     def test_encrypted(self) -> Any:
-        """The same with encryption, and a new key over all."""
+        """An encrypted pool of Serf's agents and ours agrees on its members, and all of them change to a new key."""
         yield self.everything(OLD)
         first = self.logs[0].popen.args[3].split("=")[1].split(":")[0]  # type: ignore[index]
         for option, key in (("-install", NEW), ("-use", NEW), ("-remove", OLD)):

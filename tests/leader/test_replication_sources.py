@@ -119,7 +119,10 @@ class PauseTests(SourceTestCase):
             self.cluster.stop()
 
     def test_restoredWithoutOrigin(self):
-        """The same with a primary of Consul or 0.5.0. Its snapshot also counts when this release restores it."""
+        """
+        Copied keys stay until a wiped primary of Consul or 0.5.0 is restored. Its snapshot also counts when this
+        release restores it.
+        """
         for upgraded in (False, True):
             older = self.without_origin()
             self.federate(**NO_MESH)

@@ -43,7 +43,7 @@ class LeakTests(SynchronousTestCase):
 
     @long_search
     def test_secured(self) -> None:
-        """The same happens in a secured cluster."""
+        """The scenario of a secured cluster leaks no memory."""
         self.check(scenarios.SECURED, 1, 3)
 
     def test_leaders(self) -> None:

@@ -42,7 +42,7 @@ class AdminInterfaceTests(MeshTestCase):
         self.assertEqual((admin.get("/server_info").status, ready.get("/ready").status), (200, 200))
 
     def test_sidecar(self) -> None:
-        """Neither the service's address nor an exposed path leads there, except to the pages for monitoring."""
+        """No service address or exposed path leads to Envoy's admin interface, except to the pages for monitoring."""
         admin = self.own_localhost_port()
         web = self.cluster.service("web", "http", upstreams=["web"], envoy=False)
         self.cluster.allow("web", "web")

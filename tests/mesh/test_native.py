@@ -58,7 +58,7 @@ class NativeTests(MeshTestCase):
         self.check_both_directions(self.cluster)
 
     def test_consul(self):
-        """The same at agents of Consul."""
+        """Envoy and native programs call each other at agents of Consul."""
         self.check_both_directions(self.new_cluster(program=[consul()]))
 
     def test_httpx(self):

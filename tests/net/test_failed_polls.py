@@ -113,7 +113,7 @@ class FailedPollTests(SynchronousTestCase):
         self.check_each_call()
 
     def test_reactorsEpoll(self):
-        """The same holds if the reactor watches each connection."""
+        """After a failed poll, the port serves the next client, also if the reactor watches each connection."""
         self.network = DirectNetwork(self.reactor, poller.ReactorPoller(self.reactor))
         self.check_each_call()
 

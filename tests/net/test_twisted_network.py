@@ -72,7 +72,7 @@ class TwistedNetworkTests(SocketContract, TestCase):
 
     @inlineCallbacks
     def test_unixSocket(self) -> Any:
-        """One that was left behind is replaced, and gets its mode. It may be deleted before the stop."""
+        """A Unix socket that was left behind is replaced, and gets its mode. It may be deleted before the stop."""
         path = os.path.relpath(self.mktemp())
         with socket.socket(socket.AF_UNIX) as left:
             left.bind(path)

@@ -160,7 +160,7 @@ class LoginTests(OIDCTestCase):
         self.refused(self.ask("POST", "acl/oidc/auth-url", {**BEGIN, "AuthMethod": "none"}), "not found")
 
     def test_otherType(self):
-        """Neither type accepts the other's requests."""
+        """Auth methods of the types C{jwt} and C{oidc} refuse each other's requests."""
         self.start()
         self.create()
         self.done("PUT", "acl/auth-method", {"Name": "ci", "Type": "jwt", "Config": {"JWTValidationPubKeys": [PUBLIC]}})

@@ -320,7 +320,7 @@ class ClientTests(SynchronousTestCase):
         self.assertNotIn(ReadReady(ticket, 2), core.take_output())
 
     def test_madeUpAnswersDoNotConfirm(self) -> None:
-        """Nor does a response to a message that was never sent."""
+        """A response to a message that was never sent does not confirm a read."""
         core = leader()
         acknowledge(core, "b", 2)
         core.take_output()

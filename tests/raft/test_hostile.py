@@ -326,7 +326,7 @@ class HostileTests(SynchronousTestCase):
         self.story(rng)
 
     def test_manyStories(self) -> None:
-        """The same with more runs. The seed identifies a failure."""
+        """Raft's invariants hold in more runs with hostile messages. The seed identifies a failure."""
         for seed in seeds("hostile-peers", 15):
             try:
                 self.story(Random(seed))

@@ -85,7 +85,7 @@ class DamageTests(ProcessTestCase):
         self.assertEqual(len(re.findall(re.escape(str(self.segment)), output)), 1, output)
 
     def test_flippedBitInTheSegmentHeader(self) -> None:
-        """The same for a segment's header."""
+        """A flipped bit in a segment's header stops the start, and the file is named."""
         self.flip(self.segment, 20)
         self.refused(str(self.segment), "segment header")
 
@@ -161,7 +161,7 @@ class DamageTests(ProcessTestCase):
         self.refused(f"{self.segment}: the file was cut short", "Do not delete the data directory")
 
     def test_missingFiles(self) -> None:
-        """The same for a missing file of the log, of term and vote, or of the server's ID."""
+        """A missing file of the log, of term and vote, or of the server's ID stops the start."""
         for path, words in (
             (self.segment, "is missing"),
             (self.data / "raft" / "vote", "raft/vote"),

@@ -83,7 +83,7 @@ class SignalTests(ProcessTestCase):
         self.assertNotIn("Traceback", process.output)
 
     def test_stopsWithSlowReaders(self) -> None:
-        """The same for clients that do not read their answers."""
+        """Clients that do not read their answers do not prevent a clean stop."""
         process = self.started()
         self.put("large", b"x" * 500_000)
         links = [self.connect() for _ in range(4)]
@@ -95,7 +95,7 @@ class SignalTests(ProcessTestCase):
         self.assertNotIn("Traceback", process.output)
 
     def test_stopsWithHalfARequest(self) -> None:
-        """The same for clients in the middle of a request."""
+        """Clients in the middle of a request do not prevent a clean stop."""
         process = self.started()
         head, body = self.connect(), self.connect()
         head.sendall(b"GET /v1/kv/a HT")
@@ -209,13 +209,13 @@ class SupervisorTests(ProcessTestCase):
             self.assertFalse(self.data.exists(), change)
 
     def test_unknownFlag(self) -> None:
-        """The same for an unknown flag."""
+        """An unknown flag ends the start with status 1, and a message that names it."""
         process = self.run_agent("-no-such-flag")
         self.assertEqual(process.wait(), 1)
         self.assertIn("no-such-flag", process.output)
 
     def test_missingFile(self) -> None:
-        """The same for a missing file."""
+        """A missing configuration file ends the start with status 1, and a message that names it."""
         process = self.run_agent("-config-file", str(self.directory / "absent.hcl"))
         self.assertEqual(process.wait(), 1)
         self.assertIn("absent.hcl", process.output)
@@ -235,7 +235,7 @@ class SupervisorTests(ProcessTestCase):
             self.assertNotIn("Traceback", process.output)
 
     def test_socketWithoutDirectory(self) -> None:
-        """The same for a Unix socket that cannot be created."""
+        """A Unix socket that cannot be created ends the start with status 1, and a message that names its path."""
         path = str(self.directory / "absent" / "http.sock")
         process = self.run_agent("-config-file", self.configuration(addresses={"http": f"unix://{path}"}))
         self.assertEqual(process.wait(), 1, process.output)

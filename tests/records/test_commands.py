@@ -115,15 +115,15 @@ class VectorTests(SynchronousTestCase):
         self.assertGreaterEqual(self.check("log_commands", COMMAND_RECORDS), 38)
 
     def test_capturedCommands(self) -> None:
-        """The same for the log of a real cluster; other commands stay plain values."""
+        """The commands in a real cluster's log are decoded and encoded to the same bytes; others stay plain values."""
         self.assertGreater(self.check("log_captured", COMMAND_RECORDS), 5)
 
     def test_snapshotRecords(self) -> None:
-        """The same for the records of a snapshot."""
+        """The records of a snapshot are decoded and encoded to the same bytes."""
         self.assertGreaterEqual(self.check("fsm_snapshot_records", SNAPSHOT_RECORDS), 3)
 
     def test_capturedSnapshotRecords(self) -> None:
-        """The same for a real snapshot."""
+        """The records of a real cluster's snapshot are decoded and encoded to the same bytes."""
         self.assertGreaterEqual(self.check("snapshot_records_captured", SNAPSHOT_RECORDS), 3)
 
 

@@ -46,7 +46,7 @@ class ServerTests(WireCase):
         self.assertEqual(self.successResultOf(write), EMPTY)
 
     def test_longResponses(self) -> None:
-        """The same behind long responses."""
+        """A call with another method is one of the first to be served behind many calls with long responses."""
         calls = [self.pool.call(PEER, "Test.Long", EMPTY) for _ in range(100)]
         self.pool.call(PEER, "Test.Write", EMPTY)
         self.settle()

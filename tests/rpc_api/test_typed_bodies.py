@@ -173,7 +173,7 @@ class ForwardingTests(SynchronousTestCase):
             self.assertEqual(typed, [[first] * 2, [first and second] * 2])
 
     def test_longRequest(self) -> None:
-        """One that does not fit into a frame has Consul's format."""
+        """A request that does not fit into a frame has Consul's format."""
         self.start(True, True)
         self.successResultOf(self.client.call("KVS.Apply", put(value=bytes(BODY_BYTES_MAX))))
         self.assertNotEqual(self.client.calls.made[0][2][:1], TYPED_MARK)

@@ -86,7 +86,7 @@ class OutagesTests(SynchronousTestCase):
 
     @long_search
     def test_runningAgentWithoutFiles(self) -> None:
-        """The same rule holds without C{cache.persist}."""
+        """No rule is violated in an outage while an agent keeps running without C{cache.persist}."""
         with only(RUNNING_SHARE=1, SWITCHED_OFF_SHARE=1):
             self.assertHolds([1, 2])
 

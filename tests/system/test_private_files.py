@@ -18,6 +18,6 @@ class PrivateFileTests(SynchronousTestCase):
         self.assertFalse(Path(path).exists())
 
     def test_withoutProc(self) -> None:
-        """The same with a directory."""
+        """Without C{/proc}, other users cannot reach a private file either, and it ends with its block."""
         self.patch(os, "access", lambda path, mode: False)
         self.test_ends()

@@ -210,7 +210,7 @@ class PlainInstallationTests(SynchronousTestCase):
     """The fields of the examples in Consul's documentation need no extra."""
 
     def test_patches(self) -> None:
-        """Nor does any other field of outlier detection."""
+        """Each field of outlier detection can be patched without an extra."""
         values = {"number": 7, "bool": True, "Duration": {"seconds": 7}}
         fields = api_message("OutlierDetection").fields
         patches = [patch("cluster", f"/outlier_detection/{name}", values[kind]) for name, kind in fields.items()]

@@ -76,7 +76,7 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual(proxy["cluster"], "local_app")
 
     def test_publicHTTP(self) -> None:
-        """The same for a program with HTTP."""
+        """The public listener of an HTTP service checks the intentions before it routes, and normalizes paths."""
         (chain,) = generated(known(config={"protocol": "http"}))[LISTENER]["public_listener:0.0.0.0:20000"][
             "filter_chains"
         ]

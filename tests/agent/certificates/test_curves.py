@@ -172,7 +172,7 @@ class AgentTests(OperatedTestCase, Files):
         self.assertEqual(set(found), {"P-384"})
 
     def test_filesAndTransports(self):
-        """The same with certificates from files, also for gossip over TLS."""
+        """Agents with certificates from files allow only the configured curve, also for gossip over TLS."""
         settings = {**self.files(SERVER), "verify_incoming": True, "verify_outgoing": True, "tls_ecdh_curves": "P-384"}
         found = self.limited_handshakes()
         with MemoryCluster(

@@ -442,7 +442,7 @@ class TokenTests(_WithService):
         self.assert_not_undone(self.revoke)
 
     def test_narrowed(self):
-        """Neither are narrower permissions, even if the disk is full."""
+        """Narrower permissions of a token are not undone by a power failure, even if the disk is full."""
         self.assert_not_undone(self.narrow, room=0)
 
     def test_hangingDisk(self):

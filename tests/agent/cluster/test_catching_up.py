@@ -100,7 +100,7 @@ class StartingTests(SynchronousTestCase):
         self.assertEqual(self.watch(cluster, new, 3.0), {one[1] for one in ASKED})
 
     def test_restartedServer(self) -> None:
-        """The same for a restarted server, in a group or alone."""
+        """A restarted server returns correct answers or errors, and soon only correct ones, in a group or alone."""
         for servers in (1, 3):
             cluster = self.filled(servers)
             server = cluster.leader()

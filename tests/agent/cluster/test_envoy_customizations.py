@@ -73,7 +73,7 @@ class MeshWriteTests(MeshTestCase):
         self.assertFalse(self.allowed("catalog/register", {"Node": "n", "Address": "10.0.0.1", "Service": service}))
 
     def test_environmentAndFiles(self) -> None:
-        """Likewise for access logs and addresses, if they name a file or a variable of the environment."""
+        """New access logs and addresses need C{mesh:write} if they name a file or a variable of the environment."""
         harmless = {"AccessLogs": {"TextFormat": "%PROTOCOL%"}, "Config": {"envoy_statsd_url": "${HOST_IP}:8125"}}
         for fields in (
             {"AccessLogs": {"Path": "/a"}},
@@ -104,7 +104,9 @@ class MeshWriteTests(MeshTestCase):
             self.assertTrue(self.allowed("config", entry | wrap({"RequestHeaders": {"Set": {"a": "%REQ(b)%"}}})))
 
     def test_entries(self) -> None:
-        """Likewise in C{service-defaults}. Another order of extensions is a change."""
+        """
+        New or changed Envoy settings in C{service-defaults} need C{mesh:write}. Reordering extensions is a change.
+        """
         entry = {"Kind": "service-defaults", "Name": "web"}
         for fields in (
             {"UpstreamConfig": {"Defaults": {"EnvoyClusterJSON": "{}"}}},

@@ -179,6 +179,6 @@ class ExchangedAddressesTests(FormingTestCase):
         self.assertIn(removed.node_id, consensus.core.members)
 
     def test_byAddress(self):
-        """The same if it names its leader only by its address, as Consul and 0.4.0 do."""
+        """A removed server is added again if it names its leader only by an old address, as Consul and 0.4.0 do."""
         self.patch(status, "RaftStats", lambda **fields: replace(RaftStats(**fields), leader_id=""))
         self.test_oldAddressOfLeader()

@@ -71,7 +71,10 @@ class MembershipTests(ReplicaTestCase):
         self.assertIsNone(self.cluster.leader())
 
     def test_emptied(self) -> None:
-        """One that has lost its data, and learns the group's ID before it announces itself, keeps no other one out."""
+        """
+        A replica that has lost its data, and learns the group's ID before it announces itself, keeps no other replica
+        out.
+        """
         replica = self.add_replica()
         replica.kill()
         replica.rebuild(replica.node_id)

@@ -127,7 +127,9 @@ class EntranceTests(MeshTestCase):
                     self.assertEqual(self.findings(agent), [])
 
     def test_storedTokenOfQuery(self):
-        """Neither the caller's token nor that of the agent is blamed."""
+        """
+        If a prepared query's stored token is deleted, the finding blames that token, not the caller's or the agent's.
+        """
         self.start(acl=ACL, **DNS_PORT)
         self.ask("PUT", "agent/token/dns", {"Token": SECRET})
         token = self.ask("PUT", "acl/token", {}).json()
@@ -189,7 +191,7 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.client, "^HTTP requests fail at client1: a setting .* http_config.write_timeout")
 
     def test_recursor(self):
-        """One that is dead is found without traffic. Errors count only for different names."""
+        """A dead recursor is found without traffic. A recursor's errors count only for different names."""
         self.start(recursors=[RECURSOR], **DNS_PORT)
         self.assertFound(self.server, f"^DNS queries to the recursors fail at server1. A probe .*{RECURSOR}")
         udp = DatagramProtocol()

@@ -276,7 +276,7 @@ class DiskErrorTests(CrashTestCase):
         self.assertKeepsChecks(register(2, "c", "d"))
 
     def test_removal(self) -> None:
-        """Nor does one during or after a failed removal."""
+        """A crash during or after a failed removal leaves no service without a check."""
         self.assertKeepsChecks(deregister)
 
     def test_fullDisk(self) -> None:

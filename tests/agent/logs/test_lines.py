@@ -72,7 +72,10 @@ class CheckTests(LoggingTestCase):
         return self.lines("Check is now")
 
     def test_neverPassed(self):
-        """A check that never passed is logged once per registration, with its reason but without its URL's secrets."""
+        """
+        A check that never passed is logged once, also if it is registered again, with its reason but without the
+        secrets of its URL.
+        """
         self.start()
         for _ in range(2):
             (line,) = self.register({"HTTP": "http://me:secret@127.0.0.1:9/up?key=secret", "Interval": "1s"})

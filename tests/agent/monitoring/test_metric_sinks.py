@@ -263,7 +263,7 @@ class StartTests(SynchronousTestCase):
             self.assertIn(f"sink={kind} address={address} error=", agent.failure.getErrorMessage())
 
     def test_reached(self) -> None:
-        """Then the agent starts if all can be reached."""
+        """Without C{retry_failed_connection}, the agent starts if all servers for metrics can be reached."""
         cluster = self.begin(statsite_address="test:9126", dogstatsd_addr="test")
         self.assertTrue(cluster["server1"].leads)
 

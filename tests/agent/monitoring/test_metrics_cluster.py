@@ -56,7 +56,7 @@ class SingleServerTests(MetricsTestCase):
 
     @changes("raft.thread.main.saturation raft.thread.fsm.saturation")
     def test_saturation(self) -> None:
-        """There is a sample every second."""
+        """The saturation metrics of Raft get a sample every second."""
         self.raises("raft.thread.main.saturation", lambda: self.cluster.advance(3), 2)
         self.raises("raft.thread.fsm.saturation", lambda: self.cluster.advance(3), 2)
 

@@ -100,7 +100,7 @@ class PoolSizeTests(SynchronousTestCase):
             self.assertEqual(len(node.swim.members), 1)
 
     def test_secured(self):
-        """The work of the servers and a client agent of a secured cluster does not grow with the pool."""
+        """At the agents of a secured cluster, only the response to a join takes more work in a larger pool."""
         cluster = MemoryCluster(2, 1, secure=True).start()
         cluster.advance(2)
         for agent in cluster.agents.values():
@@ -108,7 +108,7 @@ class PoolSizeTests(SynchronousTestCase):
             self.check(agent)
 
     def test_searching(self):
-        """The work of a server and a client agent whose C{retry_join} has not succeeded does not grow with the pool."""
+        """While C{retry_join} has not succeeded, only the response to a join takes more work in a larger pool."""
         cluster = MemoryCluster(3, 1, configuration={"retry_join": ["10.0.0.9"]})
         for agent in cluster["server1"], cluster["client1"]:
             agent.start()

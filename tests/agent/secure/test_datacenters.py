@@ -172,7 +172,9 @@ class AdmissionTests(SecuredDatacentersTestCase):
         self.assertIn("used up", self.refusal(first))
 
     def test_exchangeNeedsServerOfThatDatacenter(self):
-        """Neither its client agents nor the servers of a third one can speak for it. A secondary changes no secret."""
+        """
+        Neither a datacenter's client agents nor another's servers can speak for it. A secondary changes no secret.
+        """
         self.federate(started=1)
         second, third, unknown = (self.applicant(name) for name in ("dc2", "dc3", "dc4"))
         for applicant in (second, third):

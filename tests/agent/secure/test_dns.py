@@ -38,7 +38,7 @@ class OtherDatacenterTests(SecuredDatacentersTestCase):
         self.assertAnswers()
 
     def test_cached(self):
-        """The same works with the agent's cache, which subscribes at a server."""
+        """Each agent answers DNS queries for each datacenter with its cache, which subscribes at a server."""
         self.start(dns_config={"use_cache": True})
         self.assertAnswers()
 

@@ -227,6 +227,6 @@ class AskingTests(SynchronousTestCase):
         self.assertIsNone(self.successResultOf(self.ask(f"{self.OURS}+gid.0123456789abc", NoKnownServers())))
 
     def test_silentWithoutGroupID(self) -> None:
-        """Otherwise the error is passed on, also for a failed server with a group."""
+        """The error of a silent server is passed on if it announces no group, or has failed."""
         self.failureResultOf(self.ask(self.OURS, NoKnownServers()), NoKnownServers)
         self.failureResultOf(self.ask(f"{self.OURS}+gid.0123", NoKnownServers(), MemberStatus.FAILED), NoKnownServers)

@@ -196,7 +196,7 @@ class RestoreTests(SynchronousTestCase):
 
     @slow
     def test_secured(self):
-        """The same holds in a secured cluster, which rewrites the snapshot."""
+        """In a secured cluster, which rewrites the snapshot, an archive of the restored state replaces the others."""
         self.found(secure=True)
         self.restore(self.archive)
         self.assertEqual(self.contents(), [["restored"], ["restored"]])

@@ -94,7 +94,10 @@ class DefinitionTests(AgentTestCase):
         self.assertEqual(checks["d"]["Interval"], "10h0m0s")
 
     def test_spellingsOfTheMesh(self) -> None:
-        """The same for the fields of proxies, in the agent and the catalog. Unknown fields of a sidecar are ignored."""
+        """
+        The fields of proxies may be in snake case, in the agent and the catalog. Unknown fields of C{connect} are
+        ignored.
+        """
         proxy = {
             "destination_service_name": "web",
             "mesh_gateway": {"mode": "local"},

@@ -11,7 +11,7 @@ class JoinTests(SynchronousTestCase):
     """C{join}."""
 
     def test_joined(self) -> None:
-        """There is a request for each address. The output has the number of successes, and each error."""
+        """C{join} sends a request for each address. The output has the number of successes, and each error."""
         agent = FakeAgent(
             {
                 "PUT /v1/agent/join/10.0.0.1:8301": answer(),
@@ -71,7 +71,7 @@ class ForceLeaveTests(SynchronousTestCase):
     """C{force-leave}."""
 
     def test_done(self) -> None:
-        """There is no output. Flags become parameters."""
+        """C{force-leave} prints nothing, and its flags become parameters."""
         for words, query in (((), ""), (("-prune",), "?prune=1"), (("-wan", "-prune"), "?prune=1&wan=1")):
             agent = FakeAgent({f"PUT /v1/agent/force-leave/c1{query}": answer()})
             outcome = invoke("force-leave", *words, "c1", agent=agent)

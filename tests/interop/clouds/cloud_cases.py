@@ -364,7 +364,7 @@ class KubernetesTests(CloudCase):
         self.assertEqual(token, "Bearer secret")
 
     async def test_withoutKeyIdentifier(self) -> None:
-        """Such a certificate is accepted, also with the strict defaults of Python 3.13. It is still verified."""
+        """A certificate without a key identifier is accepted despite Python 3.13's strict defaults, and verified."""
         from urllib3 import connection
         from urllib3.util import ssl_
 

@@ -257,7 +257,9 @@ class WakingTests(SynchronousTestCase):
             self.assertEqual(names_in(self.successResultOf(waiting)), ["DB"])
 
     def test_only_by_own_intentions(self) -> None:
-        """Otherwise not even new services do, or other sources of the same destination."""
+        """
+        If the default is to deny, neither new services nor other sources of a destination wake a query for upstreams.
+        """
         cluster = Cluster("deny")
         cluster.intend("db", {"web": "allow"})
         waiting = cluster.wait()

@@ -260,7 +260,7 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_blockedWhileEntering(self) -> None:
-        """Nor if the loop is blocked before the body of C{async with} begins."""
+        """An application's check fails if its loop is blocked before the body of C{async with} begins."""
         self.started()
         registration = self.client().services.registered("web", 8000, ttl=1, drain=0)
         entering = asyncio.create_task(registration.__aenter__())

@@ -108,7 +108,7 @@ class WatchesTests(SynchronousTestCase):
         self.assertEqual(len(self.watches), 1)
 
     def test_wakeAllInSteps(self) -> None:
-        """The same in steps; watches that are woken by a write or cancelled in the meantime are not called again."""
+        """Waking all watches in steps skips those that a write has woken, or that were cancelled, in the meantime."""
         waits = [self.wait(str(n), kv_key(b"%d" % n)) for n in range(3 * WOKEN_AT_ONCE)]
         steps = self.watches.wake_all_in_steps()
         next(steps)

@@ -200,7 +200,7 @@ class ExtensionsTests(SynchronousTestCase):
     """The extensions of an entry."""
 
     def test_vector(self) -> None:
-        """The same encoding as go-raftchunking's."""
+        """The extensions that go-raftchunking has encoded are read correctly."""
         (vector,) = [one for one in vectors.load("log_commands") if one["name"] == "chunk-extensions"]
         decoded = vector["decoded"]
         read = read_extensions(vectors.data(vector))

@@ -222,7 +222,7 @@ class SingleServerTests(FederationTestCase):
         self.assertIn("max join WAN retry exhausted", str(self.secondary.failure))
 
     def test_joinRefused(self) -> None:
-        """There is no join by an address."""
+        """A WAN join by an address is refused if datacenters federate through mesh gateways."""
         self.cluster.start()
         response = self.request(self.primary, "PUT", f"agent/join/{self.secondary.address}?wan=1")
         self.assertEqual(

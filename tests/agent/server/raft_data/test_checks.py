@@ -156,7 +156,7 @@ class ForeignFilesTests(GroupTestCase):
         self.assert_refused(own.paths[0], "the log is from another cluster")
 
     def test_peersFile(self) -> None:
-        """One that names no known server would replace the log with a group that this server is not in."""
+        """A C{peers.json} that names no known server is refused, since this server would not be in the new group."""
         group = self.group()
         group.run(1)
         self.write_peers(group.paths[0], NEW_ID)
