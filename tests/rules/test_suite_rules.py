@@ -54,6 +54,7 @@ _SHORT_NUMBER = re.compile(r"(?:, |\(|=)\d\d?(?:\.\d+)?[,)]")
 _UNSEEDED = re.compile(
     r"\bRandom\(\)|\bSystemRandom\b|^ *import random\b|^ *from random import (?!Random$)", re.MULTILINE
 )
+_VAGUE_DOCSTRING = re.compile(r'def test\w*\([^)]*\).*\n *r?"""\s*(?:It|Its|Such|This|That|These|Those|They|So|Also)\b')
 
 
 @cache
@@ -74,6 +75,11 @@ def imports_of_tests(source: str) -> Iterator[int]:
 def unseeded(source: str) -> Iterator[int]:
     """Yield the lines that get a random generator without a seed."""
     return _lines_with(_UNSEEDED, source if "andom" in source else "")
+
+
+def vague_docstrings(source: str) -> Iterator[int]:
+    """Yield the lines of tests whose docstring begins with a word that refers to something outside it."""
+    return _lines_with(_VAGUE_DOCSTRING, source)
 
 
 def real_dates(source: str) -> Iterator[int]:
@@ -186,6 +192,10 @@ class SuiteTests(SynchronousTestCase):
         """Each random generator has a seed."""
         self.assertEqual(found(unseeded, "tests"), [], "use Random(SEED)")
 
+    def test_docstrings(self) -> None:
+        """No test's docstring begins with a word such as "It" or "That" in place of its subject."""
+        self.assertEqual(found(vague_docstrings, "tests"), [], "begin the docstring with the test's subject")
+
 
 class RuleTests(SynchronousTestCase):
     """The rules find what breaks them."""
@@ -219,6 +229,10 @@ class RuleTests(SynchronousTestCase):
             (unseeded, "a = Random()", 1),
             (unseeded, "from random import Random, choice", 1),
             (unseeded, "from random import Random\na = Random(1)", 0),
+            (vague_docstrings, 'def test_a(self) -> None:\n    """It stays."""', 1),
+            (vague_docstrings, 'async def test_a(\n    self,\n):\n    """\n    So does a key.\n    """', 1),
+            (vague_docstrings, 'def test_a(self):\n    """Items stay. They are kept."""', 0),
+            (vague_docstrings, 'def helper():\n    """It stays."""', 0),
         ):
             self.assertEqual(len(list(rule(source))), count, source)
 
