@@ -6,11 +6,13 @@ Its clock, stores, transport and randomness are arguments, so that a whole serve
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
+from random import Random
 from typing import TYPE_CHECKING, BinaryIO
 
+from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
@@ -21,7 +23,7 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.server.datacenter_members import Alone, consul_servers
 from txconsul.agent.server.kv_history import EventRecorder
 from txconsul.agent.server.leader_duties import LeaderDuties
-from txconsul.agent.server.mesh_and_peering import make_mesh
+from txconsul.agent.server.mesh_and_peering import Mesh, make_mesh
 from txconsul.agent.server.raft_data.state_comparison import StateComparer
 from txconsul.agent.server.raft_samples import RaftSamples
 from txconsul.agent.server.settings import ServerSettings
@@ -190,16 +192,52 @@ class ServerService(ReportingMultiService, Observer):
         @param dial_peer: opens a connection to a cluster peer.
         """
         super().__init__()
-        self._settings = settings
+        self._settings, self._environment, self._clock = settings, environment, clock
         self._budget = budget or Budget()
         self._failed = failed
-        self._clock = clock
+        self._leaders = leaders
         self._recovery = stores.recovery
         wall, rng = (lambda: pack_time(environment.wall_ns())), environment.fork_random()
-        group = group or Alone(settings.id, settings.name, settings.address)
-        metrics = metrics or Metrics()
+        self._group = group = group or Alone(settings.id, settings.name, settings.address)
+        self._metrics = metrics = metrics or Metrics()
         stores.publish_metrics(metrics)
         lock_delays = LockDelays()
+        self._make_replicated_state(stores, transport, lock_delays, rng, wall)
+        positions = CoordinateUpdates(self._term, clock, settings.coordinate_period)
+        expiry = KeyExpiry(self.store, self.consensus, group.releases, environment.wall_ns, clock, self._term)
+        timers = SessionTTL(self.store, self._term, settings.datacenter, clock, metrics)
+        self.leader = self._make_leader_context(lock_delays, positions, expiry, timers, servers_without, lan_servers)
+        self.autopilot = Autopilot(
+            self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence
+        )
+        primary = settings.primary or settings.datacenter
+        self._agreement = agreement = PrimaryAgreement(
+            self.store, self.consensus, settings.datacenter, primary, lan_servers, wan_servers, self._term
+        )
+        acl = replace(
+            acl,
+            keeps_own_tokens=lambda: bool(self.store.acl_tokens.bootstrap_index) and agreement.is_becoming_secondary(),
+            awaits_role=partial(self._awaits_role, clock.seconds() + settings.hold_timeout / 2),
+        )
+        self.mesh: Mesh = self._make_mesh(stores, acl, ca_plugins, dial_peer)
+        self.new_scratch_file = stores.new_scratch_file
+        self.context: ServerContext = self._make_context(
+            stores, rng, acl, acl_default_allow, identity, forwarder, query_forwarder, other_datacenters, remote_tokens
+        )
+        self.guards: ServerGuards = guards(self.context)
+        self._complete_context(stores, lan_servers, forwarder)
+        self.door = self._make_door()
+        self.autopilot.setServiceParent(self)
+        self.duties: LeaderDuties = self._make_duties(timers, (positions, expiry), may_add)
+        RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
+        self.ready: Deferred[None] = Deferred()
+        self.on_restore: list[Callable[[], object]] = []
+        self.ca_plugins = ca_plugins
+
+    def _make_replicated_state(
+        self, stores: Stores, transport: IRaftTransport, lock_delays: LockDelays, rng: Random, wall: Callable[[], bytes]
+    ) -> None:
+        settings, environment, clock, metrics = self._settings, self._environment, self._clock, self._metrics
         self.machine = _Machine(metrics, clock.seconds, lock_delays, EntryTimes(stores.log, environment.wall_ns))
         self.machine.wrote = environment.wrote
         self._slices = slices = TimeSlicer(clock)
@@ -221,14 +259,22 @@ class ServerService(ReportingMultiService, Observer):
             timing=settings.timing,
             policy=settings.policy,
             metrics=metrics,
-            releases=group.releases,
+            releases=self._group.releases,
             slices=slices,
         )
-        positions = CoordinateUpdates(self._term, clock, settings.coordinate_period)
-        expiry = KeyExpiry(self.store, self.consensus, group.releases, environment.wall_ns, clock, self._term)
-        timers = SessionTTL(self.store, self._term, settings.datacenter, clock, metrics)
-        self.leader = LeaderContext(
-            clock.seconds,
+
+    def _make_leader_context(
+        self,
+        lock_delays: LockDelays,
+        positions: CoordinateUpdates,
+        expiry: KeyExpiry,
+        timers: SessionTTL,
+        servers_without: Callable[[str], list[str]],
+        lan_servers: Servers,
+    ) -> LeaderContext:
+        settings, environment = self._settings, self._environment
+        return LeaderContext(
+            self._clock.seconds,
             environment.new_id,
             settings.session_ttl_min,
             settings.datacenter,
@@ -242,34 +288,38 @@ class ServerService(ReportingMultiService, Observer):
             consul_servers=lambda: consul_servers(lan_servers(), self.consensus.configuration),
             unapplied=self.consensus.unapplied,
         )
-        self.autopilot = Autopilot(
-            self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence
-        )
-        primary = settings.primary or settings.datacenter
-        agreement = PrimaryAgreement(
-            self.store, self.consensus, settings.datacenter, primary, lan_servers, wan_servers, self._term
-        )
-        acl = replace(
-            acl,
-            keeps_own_tokens=lambda: bool(self.store.acl_tokens.bootstrap_index) and agreement.is_becoming_secondary(),
-            awaits_role=partial(self._awaits_role, clock.seconds() + settings.hold_timeout / 2),
-        )
-        self.mesh = make_mesh(
-            settings,
+
+    def _make_mesh(self, stores: Stores, acl: ACLContext, ca_plugins: CAPlugins, dial_peer: Dial) -> Mesh:
+        return make_mesh(
+            self._settings,
             self.store,
             self.consensus.propose,
             self._ask,
             acl,
-            environment,
+            self._environment,
             stores.signing,
             ca_plugins,
-            clock,
-            metrics,
+            self._clock,
+            self._metrics,
             dial_peer,
-            agreement,
+            self._agreement,
             self._term,
-            lambda: self.duties.sources.of(settings.primary),
+            lambda: self.duties.sources.of(self._settings.primary),
         )
+
+    def _make_context(
+        self,
+        stores: Stores,
+        rng: Random,
+        acl: ACLContext,
+        acl_default_allow: bool,
+        identity: Callable[[], ServerIdentity],
+        forwarder: Forwarder | None,
+        query_forwarder: RequestForwarder | None,
+        other_datacenters: Callable[[], list[str]],
+        remote_tokens: Callable[[Ask, Store], RemoteTokenResolver] | None,
+    ) -> ServerContext:
+        settings, environment, clock, metrics = self._settings, self._environment, self._clock, self._metrics
         kv_events = None
         if stores.kv_events is not None:
             recorder = EventRecorder(
@@ -277,21 +327,19 @@ class ServerService(ReportingMultiService, Observer):
             )
             recorder.setServiceParent(self)
             kv_events = recorder.feed
-        self._leaders = leaders
         read_indexes = None
-        if settings.follower_reads and leaders is not None:
-            read_indexes = ReadIndexes(self.consensus, leaders, clock, settings.hold_timeout, metrics)
+        if settings.follower_reads and self._leaders is not None:
+            read_indexes = ReadIndexes(self.consensus, self._leaders, clock, settings.hold_timeout, metrics)
             read_indexes.setServiceParent(self)
-        self.new_scratch_file = stores.new_scratch_file
         archives = SnapshotArchives(
             self.consensus,
-            slices,
+            self._slices,
             self.new_scratch_file,
             lambda: self.guards.rewriter,
             partial(record_after_restore, self.store, environment.new_id, takes_snapshots=settings.takes_snapshots),
             self._on_restore,
         )
-        self.context = ServerContext(
+        return ServerContext(
             status=AgentStatus(settings.datacenter, True, False, False, False, settings.read_replica),
             ask=self._ask,
             store=self.store,
@@ -302,7 +350,7 @@ class ServerService(ReportingMultiService, Observer):
             default_query_time=settings.default_query_time,
             max_query_time=settings.max_query_time,
             hold_timeout=settings.hold_timeout,
-            node_name=group.name_of,
+            node_name=self._group.name_of,
             snapshots=archives,
             metrics=metrics,
             budget=self._budget,
@@ -315,20 +363,21 @@ class ServerService(ReportingMultiService, Observer):
             forwarder=forwarder,
             query_forwarder=query_forwarder,
             other_datacenters=other_datacenters,
-            token_resolver=self._make_token_resolver(environment.wall_ns, remote_tokens, acl, metrics),
+            token_resolver=self._make_token_resolver(remote_tokens, acl),
             acl=acl,
             acl_default_allow=acl_default_allow,
             kv_events=kv_events,
             key_replications=lambda: self.duties.key_replication_status(),
             confirm_source=lambda datacenter, dry_run: self.duties.sources.confirm(datacenter, dry_run),
             read_indexes=read_indexes,
-            check_shared_write=lambda: agreement.check_shared_write(self.context.status.is_leader),
-            changes_role=agreement.is_changing,
+            check_shared_write=lambda: self._agreement.check_shared_write(self.context.status.is_leader),
+            changes_role=self._agreement.is_changing,
             risks_promotion=self._risks_promotion,
             is_admitted=lambda member: self.guards.admission.is_admitted(member),
             identity=identity,
         )
-        self.guards: ServerGuards = guards(self.context)
+
+    def _complete_context(self, stores: Stores, lan_servers: Servers, forwarder: Forwarder | None) -> None:
         self.context.secure = self.guards.writer
         self.context.new_check_assignments = partial(stores.configuration.run, _new_check_assignments)
         self.context.comparisons = comparer = StateComparer(self.context, lan_servers, forwarder)
@@ -339,31 +388,32 @@ class ServerService(ReportingMultiService, Observer):
         self.context.after_primary = {
             method: partial(wait_for_replication, self.context, method) for method in REPLICATED_WRITES
         }
+
+    def _make_door(self) -> Door:
         methods = METHODS
-        if settings.authority is None:
+        if self._settings.authority is None:
             methods = disable_feature(methods, "connect", ConnectDisabled)
-        if not settings.peering:
+        if not self._settings.peering:
             methods = disable_feature(methods, "peering", PeeringDisabled)
-        self.door = (MeasuredDoor if metrics.reports(CALL) else Door)(self.context, methods)
-        self.autopilot.setServiceParent(self)
-        self.duties: LeaderDuties = LeaderDuties(
-            settings,
+        return (MeasuredDoor if self._metrics.reports(CALL) else Door)(self.context, methods)
+
+    def _make_duties(
+        self, timers: SessionTTL, writers: Iterable[Service], may_add: Callable[[ServerParts], bool]
+    ) -> LeaderDuties:
+        return LeaderDuties(
+            self._settings,
             self.context,
             self.consensus,
             self.autopilot,
-            group,
-            environment,
+            self._group,
+            self._environment,
             self.mesh,
             timers,
-            (positions, expiry),
-            agreement,
+            writers,
+            self._agreement,
             self.guards.admission,
             may_add,
         )
-        RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
-        self.ready: Deferred[None] = Deferred()
-        self.on_restore: list[Callable[[], object]] = []
-        self.ca_plugins = ca_plugins
 
     def _other_jobs(self) -> Iterator[Job]:
         yield self.consensus.snapshot_job
@@ -401,11 +451,7 @@ class ServerService(ReportingMultiService, Observer):
         return status.leader_known or self._clock.seconds() < deadline
 
     def _make_token_resolver(
-        self,
-        wall_ns: Callable[[], int],
-        remote: Callable[[Ask, Store], RemoteTokenResolver] | None,
-        acl: ACLContext,
-        metrics: Metrics,
+        self, remote: Callable[[Ask, Store], RemoteTokenResolver] | None, acl: ACLContext
     ) -> TokenResolver | None:
         settings = self._settings
         if not settings.access:
@@ -415,7 +461,7 @@ class ServerService(ReportingMultiService, Observer):
             self.store,
             settings.datacenter,
             settings.name,
-            wall_ns,
+            self._environment.wall_ns,
             default=settings.access == "allow",
             key_lists=settings.key_lists,
             initial=settings.initial_token,
@@ -424,7 +470,7 @@ class ServerService(ReportingMultiService, Observer):
             is_leader=lambda: self.context.status.is_leader,
             arrival=lambda secret: self._new_tokens.arrival(secret),
             seconds=self._clock.seconds,
-            metrics=metrics,
+            metrics=self._metrics,
             budget=self._budget,
         )
         if primary is None:
