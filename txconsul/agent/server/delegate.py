@@ -4,7 +4,7 @@ A server agent: its port, its server, and C{bootstrap_expect}.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random
 
@@ -55,8 +55,6 @@ from txconsul.leader.guards import ServerGuards
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.providers.auth_methods import AuthMethods
 from txconsul.providers.ca_providers import CAPlugins
-from txconsul.records.acl.objects import ACLAuthMethod
-from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.rpc.dialer import Dialer
@@ -110,33 +108,12 @@ class ServerDelegate(ReportingMultiService):
         super().__init__()
         load_endpoint_modules()
         self._configuration = configuration
-        self._now_utc = environment.now_utc
-        self._pools = pools
+        self._stores, self._network, self._environment = stores, network, environment
+        self._pools, self._routing, self._tls, self._metrics = pools, routing, tls, metrics
         self._peer_port: PeerPort | None = None
-        self.port = OwnPort(
-            configuration,
-            stores.node_id,
-            rpc_network,
-            dialer,
-            tls,
-            check_address=lambda id, gossiped: self.server.guards.address_for_raft(id, gossiped),
-            accepts=self._accepts,
-            failed=failed,
-            metrics=metrics,
-        )
+        self.port = self._make_port(rpc_network, dialer, failed)
         if configuration.use_streaming_backend:
-            query_forwarder = streams = RemoteStreams(
-                configuration,
-                query_forwarder,
-                routing,
-                dialer,
-                network.clock,
-                rng=Random(f"{stores.node_id} subscriptions"),
-                metrics=metrics,
-                importer=stores.configuration,
-                budget=budget,
-            )
-            streams.setServiceParent(self)
+            query_forwarder = self._add_streams(query_forwarder, dialer, budget)
         group = ServersOfPool(pools.lan, pools.wan, configuration.datacenter, routing.stats)
         settings = server_settings(configuration, stores.node_id, registration)
         self.server: ServerService = ServerService(
@@ -162,93 +139,25 @@ class ServerDelegate(ReportingMultiService):
             servers_without=partial(servers_without, (pools.lan, pools.wan)),
             lan_servers=group.parts,
             wan_servers=partial(servers_in, pools.wan),
-            acl=_acl_context(
-                configuration,
-                tokens,
-                network,
-                environment,
-                stores,
-                lambda: self.server.duties.acl_replication_status(),
-                lambda: self.server.store.acl_logins.methods()[1],
-            ),
+            acl=self._make_acl_context(tokens),
             acl_default_allow=configuration.acl.default_policy == "allow",
             remote_tokens=_remote_tokens(configuration, routing, network, environment, metrics, budget),
             dial_peer=partial(
-                call_peer,
-                network,
-                environment.now_utc,
-                GRPCClientMetrics(metrics, "external"),
-                tls.peering_curves,
+                call_peer, network, environment.now_utc, GRPCClientMetrics(metrics, "external"), tls.peering_curves
             ),
         )
-        self._group_id = GroupID(
-            stores.raft_files,
-            stores.worker,
-            self.port.raft,
-            pools.announce_group,
-            self.server.consensus,
-            self.server.store,
-            group.parts,
-            routing.forwarder,
-            network.clock,
-        )
-        self._group_id.setServiceParent(self.server.duties)
+        self._add_group_id(group)
         self.server.context.is_silent = routing.router.is_unreachable
         if configuration.acl.enabled:
-            usage = self.server.context.acl.usage = TokenUsage(self.server.context, routing, environment.wall_ns)
-            pools.listen(usage.on_event)
-            self.server.machine.token_uses = self.server.context.token_uses
+            self._record_token_uses()
         self.departing: ServerLeave = ServerLeave(stores.node_id, self.server.consensus, network.clock)
-        self.rate_limiters = RateLimiters(
-            configuration,
-            self.server.door,
-            network.clock.seconds,
-            metrics,
-            partial(_other_servers, routing.router, stores.node_id),
-        )
-        self.port.serve(self.server, self.rate_limiters.others, pools)
+        self._serve_with_rate_limits()
         if configuration.auto_config_authorization.enabled:
-            from txconsul.agent.auto_config.server import AutoConfigServer
-
-            self.port.auto_config = AutoConfigServer(
-                configuration,
-                self.server.context,
-                network,
-                environment,
-                rpc_network=rpc_network,
-                tls=tls,
-                pools=pools,
-                router=routing.router,
-            ).serve
-        peers = self.server.mesh.peers
-        if peers is not None and configuration.connect.enabled and configuration.grpc_tls_addresses:
-            door = self.rate_limiters.others
-            self._peer_port = PeerPort(
-                configuration, self.server, peers, door, grpc_tls, environment.now_utc, tls.peering_curves
-            )
-            self._peer_port.setServiceParent(self)
-        self._schedule_snapshots(stores, network, environment, metrics)
-        self._bootstrap_expect = BootstrapExpect(
-            configuration.bootstrap_expect,
-            configuration.datacenter,
-            group.parts,
-            partial(ask_for_group, routing, pools.lan),
-            self.server.consensus,
-            network.clock,
-        )
-        self._replica: ReadReplica = ReadReplica(pools, group.parts, self.server.consensus, network.clock)
-        if configuration.read_replica:
-            self._replica.setServiceParent(self)
-        elif configuration.bootstrap_expect > 1:
-            self._bootstrap_expect.setServiceParent(self)
-        elif not (configuration.bootstrap or configuration.dev_mode):
-            has_retry_join = bool(configuration.retry_join) or configuration.is_secured
-            MissingBootstrap(has_retry_join, self.server.consensus, network.clock).setServiceParent(self)
-        reconcile = self.server.duties.reconcile.member_changed
-        self._separate: SeparateClusters = SeparateClusters(
-            pools.lan, group.parts, routing, self.server.consensus, network.clock, reconcile
-        )
-        self._separate.setServiceParent(self)
+            self._serve_auto_config(rpc_network)
+        self._add_peer_port(grpc_tls)
+        self._schedule_snapshots()
+        self._add_bootstrap_or_replica(group)
+        self._watch_for_separate_clusters(group)
         if configuration.issues_agent_certificates:
             rejoin = (lambda: None) if configuration.transports.are_default else pools.lan.rejoin
             MeshTrust(self.server.store, network.clock, tls, rejoin).setServiceParent(self)
@@ -257,6 +166,137 @@ class ServerDelegate(ReportingMultiService):
         self.door, self.ready = self.server.door, self.server.ready
         self.context = self.door.context
 
+    def _make_port(self, rpc_network: INetwork, dialer: Dialer, failed: Callable[[Failure], object]) -> OwnPort:
+        return OwnPort(
+            self._configuration,
+            self._stores.node_id,
+            rpc_network,
+            dialer,
+            self._tls,
+            check_address=lambda id, gossiped: self.server.guards.address_for_raft(id, gossiped),
+            accepts=self._accepts,
+            failed=failed,
+            metrics=self._metrics,
+        )
+
+    def _add_streams(self, query_forwarder: RequestForwarder, dialer: Dialer, budget: Budget) -> RemoteStreams:
+        streams = RemoteStreams(
+            self._configuration,
+            query_forwarder,
+            self._routing,
+            dialer,
+            self._network.clock,
+            rng=Random(f"{self._stores.node_id} subscriptions"),
+            metrics=self._metrics,
+            importer=self._stores.configuration,
+            budget=budget,
+        )
+        streams.setServiceParent(self)
+        return streams
+
+    def _make_acl_context(self, tokens: AgentTokens) -> ACLContext:
+        configuration, stores, environment = self._configuration, self._stores, self._environment
+        reset = BootstrapReset(configuration.data_dir, stores.files, stores.own_directory)
+        return ACLContext(
+            configuration.acl.default_policy if configuration.acl.enabled else "allow",
+            configuration.acl.down_policy,
+            is_primary=configuration.datacenter == configuration.primary_datacenter,
+            replicates_tokens=configuration.acl.enable_token_replication,
+            replication_token=lambda: tokens.replication,
+            listen_to_tokens=tokens.listen,
+            initial_token=configuration.acl.tokens.get("initial_management", ""),
+            reset_index=reset.index,
+            forget_reset=reset.forget,
+            methods=AuthMethods(
+                self._network,
+                environment.now_utc,
+                stores.plugins,
+                environment.environment,
+                configuration.plugins,
+                lambda: self.server.store.acl_logins.methods()[1],
+            ),
+            replication=lambda: self.server.duties.acl_replication_status(),
+        )
+
+    def _add_group_id(self, group: ServersOfPool) -> None:
+        self._group_id = GroupID(
+            self._stores.raft_files,
+            self._stores.worker,
+            self.port.raft,
+            self._pools.announce_group,
+            self.server.consensus,
+            self.server.store,
+            group.parts,
+            self._routing.forwarder,
+            self._network.clock,
+        )
+        self._group_id.setServiceParent(self.server.duties)
+
+    def _record_token_uses(self) -> None:
+        context = self.server.context
+        usage = context.acl.usage = TokenUsage(context, self._routing, self._environment.wall_ns)
+        self._pools.listen(usage.on_event)
+        self.server.machine.token_uses = context.token_uses
+
+    def _serve_with_rate_limits(self) -> None:
+        self.rate_limiters = RateLimiters(
+            self._configuration,
+            self.server.door,
+            self._network.clock.seconds,
+            self._metrics,
+            partial(_other_servers, self._routing.router, self._stores.node_id),
+        )
+        self.port.serve(self.server, self.rate_limiters.others, self._pools)
+
+    def _serve_auto_config(self, rpc_network: INetwork) -> None:
+        from txconsul.agent.auto_config.server import AutoConfigServer
+
+        self.port.auto_config = AutoConfigServer(
+            self._configuration,
+            self.server.context,
+            self._network,
+            self._environment,
+            rpc_network=rpc_network,
+            tls=self._tls,
+            pools=self._pools,
+            router=self._routing.router,
+        ).serve
+
+    def _add_peer_port(self, grpc_tls: GRPCTLSPort) -> None:
+        configuration, peers = self._configuration, self.server.mesh.peers
+        if peers is not None and configuration.connect.enabled and configuration.grpc_tls_addresses:
+            door = self.rate_limiters.others
+            self._peer_port = PeerPort(
+                configuration, self.server, peers, door, grpc_tls, self._environment.now_utc, self._tls.peering_curves
+            )
+            self._peer_port.setServiceParent(self)
+
+    def _add_bootstrap_or_replica(self, group: ServersOfPool) -> None:
+        configuration, pools, clock = self._configuration, self._pools, self._network.clock
+        self._bootstrap_expect = BootstrapExpect(
+            configuration.bootstrap_expect,
+            configuration.datacenter,
+            group.parts,
+            partial(ask_for_group, self._routing, pools.lan),
+            self.server.consensus,
+            clock,
+        )
+        self._replica: ReadReplica = ReadReplica(pools, group.parts, self.server.consensus, clock)
+        if configuration.read_replica:
+            self._replica.setServiceParent(self)
+        elif configuration.bootstrap_expect > 1:
+            self._bootstrap_expect.setServiceParent(self)
+        elif not (configuration.bootstrap or configuration.dev_mode):
+            has_retry_join = bool(configuration.retry_join) or configuration.is_secured
+            MissingBootstrap(has_retry_join, self.server.consensus, clock).setServiceParent(self)
+
+    def _watch_for_separate_clusters(self, group: ServersOfPool) -> None:
+        reconcile = self.server.duties.reconcile.member_changed
+        self._separate: SeparateClusters = SeparateClusters(
+            self._pools.lan, group.parts, self._routing, self.server.consensus, self._network.clock, reconcile
+        )
+        self._separate.setServiceParent(self)
+
     def _accepts(self, sender: RaftHeader) -> bool:
         """Return whether Raft gets a request. Unless both sides have an ID, a read replica checks its leader."""
         if not self._group_id.accepts(sender):
@@ -264,13 +304,11 @@ class ServerDelegate(ReportingMultiService):
         has_both_ids = bool(sender.group and self.server.consensus.group_id)
         return has_both_ids or not self._configuration.read_replica or self._replica.accepts(sender.id)
 
-    def _schedule_snapshots(
-        self, stores: Stores, network: INetwork, environment: Environment, metrics: Metrics
-    ) -> None:
+    def _schedule_snapshots(self) -> None:
         settings, server = self._configuration.snapshot_agent, self.server
         names = ArchiveNames(self._configuration.datacenter)
         destinations = [
-            Archiving(storage, names, stores.verify_archive, settings.retain) for storage in storages_of(settings)
+            Archiving(storage, names, self._stores.verify_archive, settings.retain) for storage in storages_of(settings)
         ]
         if not destinations:
             return
@@ -278,11 +316,11 @@ class ServerDelegate(ReportingMultiService):
             destinations,
             SparedArchives(server.context),
             server.context.snapshots,
-            stores.archives,
+            self._stores.archives,
             settings.interval,
-            network.clock,
-            environment.now_utc,
-            metrics,
+            self._network.clock,
+            self._environment.now_utc,
+            self._metrics,
         ).setServiceParent(server.duties)
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
@@ -315,7 +353,7 @@ class ServerDelegate(ReportingMultiService):
         ]
 
     def gauges(self) -> Iterator[Gauge]:
-        now = self._now_utc()
+        now = self._environment.now_utc()
         yield from server_gauges(self.server)
         yield log_age_gauge(self.server, now)
         if self._configuration.telemetry.certificate_enabled:
@@ -346,33 +384,6 @@ class ServerDelegate(ReportingMultiService):
 def _other_servers(router: Router, own_id: str) -> list[RoutableServer]:
     """Those of all datacenters."""
     return [server for name in router.datacenters() for server in router.servers_of(name) if server.id != own_id]
-
-
-def _acl_context(
-    configuration: AgentConfiguration,
-    tokens: AgentTokens,
-    network: INetwork,
-    environment: Environment,
-    stores: Stores,
-    replication: Callable[[], ACLReplicationStatus],
-    auth_methods: Callable[[], Iterable[ACLAuthMethod]],
-) -> ACLContext:
-    reset = BootstrapReset(configuration.data_dir, stores.files, stores.own_directory)
-    return ACLContext(
-        configuration.acl.default_policy if configuration.acl.enabled else "allow",
-        configuration.acl.down_policy,
-        is_primary=configuration.datacenter == configuration.primary_datacenter,
-        replicates_tokens=configuration.acl.enable_token_replication,
-        replication_token=lambda: tokens.replication,
-        listen_to_tokens=tokens.listen,
-        initial_token=configuration.acl.tokens.get("initial_management", ""),
-        reset_index=reset.index,
-        forget_reset=reset.forget,
-        methods=AuthMethods(
-            network, environment.now_utc, stores.plugins, environment.environment, configuration.plugins, auth_methods
-        ),
-        replication=replication,
-    )
 
 
 def _remote_tokens(
