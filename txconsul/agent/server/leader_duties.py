@@ -86,22 +86,9 @@ class LeaderDuties(ReportingMultiService):
         super().__init__()
         self._settings, self._environment = settings, environment
         self._server = server
-        store, clock, datacenter = server.store, server.clock, settings.datacenter
+        store, clock = server.store, server.clock
         self.timers = timers
-        self.sources = sources = ReplicationSources(server, group.members, agreement)
-        self._acl_replication: ACLReplication | None = None
-        self._replicators: list[Replicator[Any]] = []
-        has_intentions = None
-        if settings.primary:
-            primary = sources.of(settings.primary)
-            if settings.access:
-                self._acl_replication = ACLReplication(server, primary, self._wall)
-            shared = (ReplicatedConfigEntries(server), FederationStates(server))
-            self._replicators = [Replicator[Any](server, kind, primary) for kind in shared]
-            has_intentions = partial(has_primary_intentions, server, self._replicators[0])
-        self._key_replicators = [
-            KeyReplicator(server, row, sources.of(row.source_datacenter), self._wall) for row in settings.kv_replication
-        ]
+        self._make_replicators(group, agreement)
         self._acl_initialization = ACLInitialization(
             server, initial=settings.initial_token, new_id=environment.new_id, wall=self._wall
         )
@@ -127,7 +114,29 @@ class LeaderDuties(ReportingMultiService):
             metrics=server.metrics,
         )
         self._event = NewLeaderEvent(server)
-        for duty in (
+        for duty in self._duties_in_order(mesh, writers, group):
+            duty.setServiceParent(self)
+
+    def _make_replicators(self, group: ServerPool, agreement: PrimaryAgreement) -> None:
+        settings, server = self._settings, self._server
+        self.sources = sources = ReplicationSources(server, group.members, agreement)
+        self._acl_replication: ACLReplication | None = None
+        self._replicators: list[Replicator[Any]] = []
+        if settings.primary:
+            primary = sources.of(settings.primary)
+            if settings.access:
+                self._acl_replication = ACLReplication(server, primary, self._wall)
+            shared = (ReplicatedConfigEntries(server), FederationStates(server))
+            self._replicators = [Replicator[Any](server, kind, primary) for kind in shared]
+        self._key_replicators = [
+            KeyReplicator(server, row, sources.of(row.source_datacenter), self._wall) for row in settings.kv_replication
+        ]
+
+    def _duties_in_order(self, mesh: Mesh, writers: Iterable[Service], group: ServerPool) -> tuple[Service, ...]:
+        settings, server, environment = self._settings, self._server, self._environment
+        store, datacenter = server.store, settings.datacenter
+        has_intentions = partial(has_primary_intentions, server, self._replicators[0]) if settings.primary else None
+        return (
             *([mesh.authority] if mesh.authority is not None else ()),
             self.timers,
             *writers,
@@ -157,11 +166,10 @@ class LeaderDuties(ReportingMultiService):
             *map(self._takeover.after, self._replicators),
             *self._key_replicators,
             self._takeover,
-            membership,
+            self.membership,
             self._event,
             self.reconcile,
-        ):
-            duty.setServiceParent(self)
+        )
 
     def startService(self) -> None:
         """Leadership was gained. The results of an earlier term are outdated: another leader has done the jobs."""
