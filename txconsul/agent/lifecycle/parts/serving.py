@@ -49,6 +49,9 @@ if TYPE_CHECKING:
     from txconsul.agent.mesh.xds_server import XDSServer
     from txconsul.agent.object_check.after_restore import RestoredObjects
 
+#: The most requests that may wait for the thread that parses them.
+_PARSER_TASKS_MAX = 16
+
 
 class ServingParts:
     """
@@ -70,18 +73,7 @@ class ServingParts:
         self._basic, self._cluster, self._requests, self._local = basic, cluster, requests, local
         self._leaving, self.is_stopping = leaving, False
         configuration, stores, context = basic.configuration, basic.stores, requests.context
-        self.api = APIDispatcher(
-            requests.door,
-            http_settings(configuration),
-            [*http_routes(configuration, basic.network, stores.configuration), *readiness_routes(self._is_ready)],
-            requests.cache,
-            basic.metrics,
-            do_long=context.slices.result,
-            parse_in_thread=LimitedWorker(stores.configuration, 16, "the parser").run,
-            clock=basic.clock,
-            load=context.load,
-            budget=basic.budget,
-        )
+        self.api = self._make_api()
         requests.delegate.rate_limiters.on_address_limits(self.api.pass_addresses)
         self.auditing = Auditing(
             self.api,
@@ -229,6 +221,22 @@ class ServingParts:
         )
         services.add_to(server.grpc)
         return server
+
+    def _make_api(self) -> APIDispatcher:
+        basic, requests = self._basic, self._requests
+        configuration, stores, context = basic.configuration, basic.stores, requests.context
+        return APIDispatcher(
+            requests.door,
+            http_settings(configuration),
+            [*http_routes(configuration, basic.network, stores.configuration), *readiness_routes(self._is_ready)],
+            requests.cache,
+            basic.metrics,
+            do_long=context.slices.result,
+            parse_in_thread=LimitedWorker(stores.configuration, _PARSER_TASKS_MAX, "the parser").run,
+            clock=basic.clock,
+            load=context.load,
+            budget=basic.budget,
+        )
 
     def _make_probes(self) -> Probes:
         basic, cluster, server = self._basic, self._cluster, self._requests.server
