@@ -147,7 +147,7 @@ class ExaminationTests(LoggingTestCase):
 
     def failing_probes(self, *skipped):
         self.cluster.advance(2)
-        probes = self.examiner._reporter.outcomes
+        probes = self.examiner._reporter.probes
         self.cluster.result(probes.run(frozenset(skipped)))
         return probes.failing()
 

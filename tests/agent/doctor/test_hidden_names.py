@@ -121,7 +121,7 @@ class ReportTests(SynchronousTestCase):
             (reporter._load, "wait_for_shortage"),
             (reporter._datacenters, "links same_named"),
             (reporter.links, "measure"),
-            (reporter.outcomes, "run"),
+            (reporter.probes, "run"),
             (reporter.ports, "closed_ports"),
         ):
             for name in names.split():

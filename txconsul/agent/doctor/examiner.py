@@ -141,7 +141,7 @@ class Examiner:
         """
         reporter, skipped = self._reporter, frozenset[str]()
         if not self._was_asked():
-            failing = reporter.outcomes.failing() | {one.datacenter for one in self._routing.router.suspected.values()}
+            failing = reporter.probes.failing() | {one.datacenter for one in self._routing.router.suspected.values()}
             skipped = self._turns.next_skipped(self._routing.other_datacenters(), failing)
             if reporter.replication().state == NOT_COPYING:  # the primary may be the cause
                 skipped -= {reporter.primary}
@@ -185,7 +185,7 @@ class Examiner:
 
     def probe_commit(self) -> Deferred[CommittedEntry]:
         """Return a Deferred that fires when this server, which must be the leader, has committed a Raft entry."""
-        return self._reporter.outcomes.commit()
+        return self._reporter.probes.commit()
 
     def on_coordinate(self, node: str) -> None:
         """

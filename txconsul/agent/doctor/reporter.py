@@ -100,7 +100,6 @@ class Reporter:
     Makes this agent's report for the doctor. A report has only the names that the caller's token may read;
     C{operator:read} is enough for the names of servers.
 
-    @ivar outcomes: runs the probes, such as a write and a read.
     @ivar ports: tries the connections to the servers.
     @ivar links: measures the links to them.
     @ivar history: the members that have failed.
@@ -114,9 +113,9 @@ class Reporter:
         context: DoorContext,
         wall_ns: Callable[[], int],
         *,
-        probes: PortProbes,
+        ports: PortProbes,
         links: LinkMeter,
-        outcomes: Probes,
+        probes: Probes,
         entrances: Callable[[Authorizer], Coroutine[Any, Any, tuple[EntranceFailure, ...]]],
         datacenters: OtherDatacenters,
         tls: InternalTLS,
@@ -148,9 +147,9 @@ class Reporter:
         self._pools = pools
         self._server = as_server(context)
         self._wall_ns = wall_ns
-        self.ports = probes
+        self.ports = ports
         self.links = links
-        self.outcomes = outcomes
+        self.probes = probes
         self._entrances = entrances
         self._datacenters = datacenters
         self._tls = tls
@@ -200,53 +199,72 @@ class Reporter:
 
         @param skipped: the datacenters that are not called.
         """
-        configuration, servers = self._configuration, self.servers()
-        name = configuration.node_name
+        name, servers = self._configuration.node_name, self.servers()
         self._load.watch_cpu()
         cpu_deadline = self._clock.seconds() + _CPU_SECONDS
-        entering = Deferred.fromCoroutine(self._entrances(authorizer))
+        pending_entrances = Deferred.fromCoroutine(self._entrances(authorizer))
         self._compare_files()  # in the same thread as the measurement, so it ends before that
-        measuring = self._disk_usage.measure()
-        pinging, measuring_links = Deferred.fromCoroutine(self._ping_again()), self.links.measure(skipped)
-        searching = Deferred.fromCoroutine(self._find_obstacle())
+        pending_disk_space = self._disk_usage.measure()
+        pending_pings = Deferred.fromCoroutine(self._ping_again())
+        pending_links = self.links.measure(skipped)
+        pending_obstacle = Deferred.fromCoroutine(self._find_obstacle())
         clients, missed = self.clients, self._missed_servers()
-        summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
-        probing, asking = self.outcomes.run(skipped), self._datacenters.links(skipped)
-        comparing = Deferred.fromCoroutine(self._datacenters.same_named())
-        examining = Deferred.fromCoroutine(self._object_warnings(authorizer))
+        pending_members = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
+        pending_probes = self.probes.run(skipped)
+        pending_datacenters = self._datacenters.links(skipped)
+        pending_same_named = Deferred.fromCoroutine(self._datacenters.same_named())
+        pending_object_warnings = Deferred.fromCoroutine(self._object_warnings(authorizer))
         closed = await self.ports.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE],
             "" if self._server is None else self._server.consensus.leader_address,
         )
-        space = await measuring
+        space = await pending_disk_space
         flapping = await self._flapping(authorizer)
         not_run = await self._not_run(authorizer)
         unseen = await self._unseen(authorizer)
-        of_intentions = await self._warnings_of_intentions()
-        object_warnings = await examining
-        await pinging
-        await measuring_links
-        datacenters, same_named = await asking, await comparing
-        outcomes = await probing
-        entrances = await entering
+        intention_warnings = await self._warnings_of_intentions()
+        object_warnings = await pending_object_warnings
+        await pending_pings
+        await pending_links
+        datacenters, same_named = await pending_datacenters, await pending_same_named
+        outcomes = await pending_probes
+        entrances = await pending_entrances
         await self._load.wait_for_shortage(cpu_deadline)
         unanswered = self._silent_members(authorizer, {server.name for server in servers})
-        obstacle, members = await searching, None if summarizing is None else await summarizing
-        failed = self.history.failed_clients
-        report = AgentReport(
-            node=name,
-            address=next((server.address for server in servers if server.name == name), ""),
-            time=self._wall_ns(),
+        obstacle = await pending_obstacle
+        members = None if pending_members is None else await pending_members
+        report = replace(
+            self._current_state(authorizer, servers, unanswered),
             disk_free=space["free"] if space else 0,
             disk_total=space["total"] if space else 0,
-            certificates=tuple(self.certificates()),
             closed=tuple(closed),
-            links=self.links.results(),
             same_named=same_named,
-            outside_wan=self.links.outside_wan(),
             datacenters=tuple(datacenters),
             probes=outcomes,
             entrances=entrances,
+            flapping=_flapping_rows(flapping),
+            flapping_count=flapping.total,
+            not_run=not_run,
+            unseen=unseen,
+            members=members,
+            obstacle=obstacle,
+            warnings=(*self._warnings.codes, *intention_warnings, *self._warnings_of_replication()),
+            object_warnings=object_warnings,
+        )
+        return self._with_raft(self.with_public_facts(report))
+
+    def _current_state(
+        self, authorizer: Authorizer, servers: list[ServerParts], unanswered: dict[str, int]
+    ) -> AgentReport:
+        """Return a report with only the fields that can be read without waiting."""
+        configuration, failed = self._configuration, self.history.failed_clients
+        return AgentReport(
+            node=configuration.node_name,
+            address=next((server.address for server in servers if server.name == configuration.node_name), ""),
+            time=self._wall_ns(),
+            certificates=tuple(self.certificates()),
+            links=self.links.results(),
+            outside_wan=self.links.outside_wan(),
             unfinished=self._unfinished(),
             unanswered=unanswered,
             unanswered_since=self._unanswered_since(unanswered),
@@ -256,34 +274,18 @@ class Reporter:
             read_replica=configuration.read_replica,
             jobs=tuple([self._readable_job(job, authorizer) for job in self._jobs()]),
             failed_clients=tuple(
-                [
-                    FailedClient(node=node, failed_at=failed[node], address=self._address_of(node))
-                    for node in islice(failed, ROWS_MAX)
-                    if authorizer.may("read", "node", node)
-                ]
+                FailedClient(node=node, failed_at=failed[node], address=self._address_of(node))
+                for node in islice(failed, ROWS_MAX)
+                if authorizer.may("read", "node", node)
             ),
             failed_client_count=len(failed),
-            flapping=tuple(
-                [
-                    FlappingCheck(node=one.node, check_id=one.check_id, service=one.service_name, status=one.status)
-                    for one in flapping.checks
-                ]
-            ),
-            flapping_count=flapping.total,
-            not_run=not_run,
             lost_servers=lost_servers(self.history, self._server),
-            unseen=unseen,
             unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
-            members=members,
             shortage=self._load.shortage,
             limits=self._limits() if self._load.shortage else None,
-            obstacle=obstacle,
-            warnings=(*self._warnings.codes, *of_intentions, *self._warnings_of_replication()),
             unapplied_settings=self._warnings.unapplied_settings,
             broken_objects=None if self._restored is None else self._restored.report(authorizer),
-            object_warnings=object_warnings,
         )
-        return self._with_raft(self.with_public_facts(report))
 
     async def _object_warnings(self, authorizer: Authorizer) -> ObjectWarnings | None:
         server = self._server
@@ -433,8 +435,8 @@ class Reporter:
             "hanging disk": self._unfinished(),
             "refused": self._refused,
             "restored objects": self._restored is not None and self._restored.has_failures,
-            "disk": self.outcomes.unfinished(),
-            "probe": self.outcomes.failing(),
+            "disk": self.probes.unfinished(),
+            "probe": self.probes.failing(),
             "pings": self._pools.lan.core.swim.unanswered,
         }
         return [
@@ -450,7 +452,7 @@ class Reporter:
 
     def _unfinished(self) -> tuple[UnfinishedWork, ...]:
         """What hangs on a server's disk. A client agent sends that with its other problems."""
-        work, waited = self.outcomes.unfinished(), self._disk_usage.seconds_waiting()
+        work, waited = self.probes.unfinished(), self._disk_usage.seconds_waiting()
         if self._server is not None and waited > HANGING_SECONDS:
             work += (UnfinishedWork(work="an access to a file in data_dir", age=int(waited * SECOND)),)
         return work
@@ -594,4 +596,11 @@ def servers_in(members: Iterable[Member], datacenter: str) -> list[ServerParts]:
     return sorted(
         [server for server in servers if server.status is not MemberStatus.FAILED or server.id not in living],
         key=lambda server: server.name,
+    )
+
+
+def _flapping_rows(flapping: ChangedChecks) -> tuple[FlappingCheck, ...]:
+    return tuple(
+        FlappingCheck(node=check.node, check_id=check.check_id, service=check.service_name, status=check.status)
+        for check in flapping.checks
     )

@@ -260,11 +260,11 @@ class ServingParts:
             cluster.pools,
             context,
             basic.environment.wall_ns,
-            probes=PortProbes(cluster.links.lan, cluster.dialer),
+            ports=PortProbes(cluster.links.lan, cluster.dialer),
             links=LinkMeter(
                 cluster.pools, cluster.routing, cluster.dialer, cluster.tls.outgoing, basic.configuration.datacenter
             ),
-            outcomes=self._probes,
+            probes=self._probes,
             entrances=EntranceProbes(basic.configuration, context, basic.tokens, lambda: listeners.dns).failures,
             datacenters=OtherDatacenters(
                 cluster.pools, context, cluster.routing.forwarder, cluster.primaries.all_choices
