@@ -144,15 +144,7 @@ class PromotionChecker:
         if authorizer is not None:
             authorizer.require("read", "operator")
             authorizer.require("read", "acl")
-        if primary == self._datacenter:
-            raise InvalidRequest(
-                f"{primary} is the primary datacenter of its servers already. Ask an agent of a secondary. During a "
-                "promotion, txconsul operator doctor shows what it waits for"
-            )
-        if server.changes_role():
-            raise InvalidRequest(
-                f"{self._datacenter} does not follow {primary} yet. To keep it a primary, remove primary_datacenter"
-            )
+        self._refuse_unless_secondary(server, primary)
         copies_keys = any(row.source_datacenter == primary for row in server.key_replications())
         if authorizer is None:
             return assess_without_token(
@@ -201,6 +193,17 @@ class PromotionChecker:
                 is_secured=configuration.is_secured,
             )
         )
+
+    def _refuse_unless_secondary(self, server: ServerContext, primary: str) -> None:
+        if primary == self._datacenter:
+            raise InvalidRequest(
+                f"{primary} is the primary datacenter of its servers already. Ask an agent of a secondary. During a "
+                "promotion, txconsul operator doctor shows what it waits for"
+            )
+        if server.changes_role():
+            raise InvalidRequest(
+                f"{self._datacenter} does not follow {primary} yet. To keep it a primary, remove primary_datacenter"
+            )
 
     def _federation(self) -> dict[str, list[ServerParts]]:
         """The servers of each datacenter, without those that have left."""
