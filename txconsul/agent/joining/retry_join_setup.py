@@ -12,6 +12,7 @@ from functools import partial
 from random import Random
 
 from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -19,7 +20,7 @@ from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.joining.discovery import Discovery
 from txconsul.agent.joining.entry_lookups import EntryLookups
-from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
+from txconsul.agent.joining.retry_join import Find, JoinSettings, RetryJoin
 from txconsul.agent.joining.server_search import AddressSources, ServerSearch, entry_source
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
@@ -68,13 +69,7 @@ def configured_joins(
     @param more_sources: for the L{ServerSearch}, in addition to C{retry_join}.
     """
     find = Discovery(network, start, configuration.plugins).find
-    clock, joins = network.clock, ReportingMultiService()
-    settings = JoinSettings(
-        pool="LAN",
-        addresses=configuration.retry_join,
-        interval=configuration.retry_interval,
-        retries_max=max(configuration.retry_max, 0),
-    )
+    clock, joins, settings = network.clock, ReportingMultiService(), _lan_settings(configuration)
 
     def is_lost() -> bool:
         return not leads() and (pools.is_lost() or not has_leader())
@@ -102,9 +97,7 @@ def configured_joins(
         has_tried = True
         # The stored addresses of auto_config may be outdated, which is no fault if the servers were found.
         if configuration.auto_config.enabled and not pools.is_lost():
-            alive = (member for member in pools.lan.core.members.servers() if member.status is MemberStatus.ALIVE)
-            known = [join_address(host_of(one.addr), one.port) for one in alive if server_of(one) is not None]
-            addresses = list(dict.fromkeys([*known, *addresses]))
+            addresses = list(dict.fromkeys([*_alive_server_addresses(pools.lan), *addresses]))
         is_automatic = is_repeat and bool(pools.own_cluster.id)
         return pools.join(addresses, is_automatic=is_automatic, takes_turns=True).addCallback(finish_join)
 
@@ -133,26 +126,51 @@ def configured_joins(
     )
     search.setServiceParent(joins)
     if configuration.server:
-        settings = JoinSettings(
-            pool="WAN",
-            addresses=configuration.retry_join_wan,
-            interval=configuration.retry_interval_wan,
-            retries_max=max(configuration.retry_max_wan, 0),
-        )
-        missing = partial(_missing_in_wan, pools.wan, configuration)
-        wan_join: RetryJoin = RetryJoin(
-            settings,
-            find,
-            lambda addresses: pools.join(addresses, wan=True, is_automatic=wan_join.was_complete, takes_turns=True),
-            lambda: bool(missing()),
-            clock,
-            exhausted,
-            missing,
-            is_found=lambda: pools.wan is not None and not missing(),
-        )
-        wan_join.setServiceParent(joins)
-        pools.listen(lambda pool, event: wan_join.pool_changed() if pool is pools.wan else None)
+        _add_wan_join(joins, configuration, pools, find, clock, exhausted)
     return joins
+
+
+def _lan_settings(configuration: AgentConfiguration) -> JoinSettings:
+    return JoinSettings(
+        pool="LAN",
+        addresses=configuration.retry_join,
+        interval=configuration.retry_interval,
+        retries_max=max(configuration.retry_max, 0),
+    )
+
+
+def _alive_server_addresses(lan: GossipPool) -> list[str]:
+    alive = (member for member in lan.core.members.servers() if member.status is MemberStatus.ALIVE)
+    return [join_address(host_of(member.addr), member.port) for member in alive if server_of(member) is not None]
+
+
+def _add_wan_join(
+    joins: ReportingMultiService,
+    configuration: AgentConfiguration,
+    pools: Pools,
+    find: Find,
+    clock: IReactorTime,
+    exhausted: Callable[[Failure], object],
+) -> None:
+    settings = JoinSettings(
+        pool="WAN",
+        addresses=configuration.retry_join_wan,
+        interval=configuration.retry_interval_wan,
+        retries_max=max(configuration.retry_max_wan, 0),
+    )
+    missing = partial(_missing_in_wan, pools.wan, configuration)
+    wan_join: RetryJoin = RetryJoin(
+        settings,
+        find,
+        lambda addresses: pools.join(addresses, wan=True, is_automatic=wan_join.was_complete, takes_turns=True),
+        lambda: bool(missing()),
+        clock,
+        exhausted,
+        missing,
+        is_found=lambda: pools.wan is not None and not missing(),
+    )
+    wan_join.setServiceParent(joins)
+    pools.listen(lambda pool, event: wan_join.pool_changed() if pool is pools.wan else None)
 
 
 def _missing_in_wan(wan: GossipPool | None, configuration: AgentConfiguration) -> str:
