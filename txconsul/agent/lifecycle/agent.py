@@ -132,10 +132,9 @@ class Agent(ReportingMultiService):
         super().__init__()
         clock = network.clock
         as_read = configuration
-        # `earlier` is what the data directory records about earlier starts. If that shows that a server has lost its
-        # Raft data, restrict() turns `bootstrap` off, so that the server does not found a second cluster.
-        earlier = EarlierStarts(configuration, stores, secured) if configuration.data_dir else None
-        configuration = configuration if earlier is None else earlier.restrict(configuration)
+        # A server that has lost its Raft data must not found a second cluster, so restrict() turns `bootstrap` off.
+        earlier_starts = EarlierStarts(configuration, stores, secured) if configuration.data_dir else None
+        configuration = configuration if earlier_starts is None else earlier_starts.restrict(configuration)
         self._configuration = configuration
         self._received = received
         self.secured = secured
@@ -160,8 +159,8 @@ class Agent(ReportingMultiService):
         self._cluster = cluster = ClusterParts(basic)
         self._requests = requests = RequestParts(basic, cluster)
         self._local_parts = local = LocalParts(basic, cluster, requests)
-        departing = requests.delegate.departing  # takes a server out of its Raft group; None in a client agent
-        self.leaving = GracefulLeave(configuration, cluster.pools, clock, ended, departing, local.catalog.leave)
+        server_leave = requests.delegate.departing
+        self.leaving = GracefulLeave(configuration, cluster.pools, clock, ended, server_leave, local.catalog.leave)
         self._serving = serving = ServingParts(basic, cluster, requests, local, self.reloading, self.leaving)
 
         self.local, self.tokens, self.budget = basic.local, basic.tokens, basic.budget
@@ -172,9 +171,21 @@ class Agent(ReportingMultiService):
         self.listeners, self.job_registry = serving.listeners, basic.job_registry
 
         self._protection = None
-        if earlier is not None:
+        if earlier_starts is not None:
             server = self.server if configuration.server else None
-            self._protection = ProtectionComparison(earlier, configuration, basic.warnings, self.pools, server)
+            self._protection = ProtectionComparison(earlier_starts, configuration, basic.warnings, self.pools, server)
+        self._add_certificate_parts()
+        if configuration.connect.enable_mesh_gateway_wan_federation:
+            # Reach other datacenters through mesh gateways. The second argument starts external programs.
+            cluster.federate_by_gateways(self.server.store, local.check_environment.start)
+        self._make_watchers()
+        self._external_checks = ExternalCheckParts(basic, requests.door)
+        if configuration.auto_reload_config:
+            self._reload_when_files_change()
+
+    def _add_certificate_parts(self) -> None:
+        basic, cluster, requests = self._basic, self._cluster, self._requests
+        configuration, secured = self._configuration, self.secured
         self._certificate = None
         self.secured_parts: SecuredParts | None = None
         if secured is not None:
@@ -189,30 +200,36 @@ class Agent(ReportingMultiService):
             from txconsul.agent.lifecycle.parts.certificate import add_certificate
 
             self._certificate = add_certificate(
-                basic, cluster, requests, local, self.reloading, received, self._reloadable_for_new_certificate
+                basic,
+                cluster,
+                requests,
+                self._local_parts,
+                self.reloading,
+                self._received,
+                self._reloadable_for_new_certificate,
             )
         elif self.tls.is_mutual and not configuration.server:
             # This agent has certificate files, but must also accept agents whose certificates the servers have issued.
-            MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, clock).setServiceParent(self)
-        if configuration.connect.enable_mesh_gateway_wan_federation:
-            # Reach other datacenters through mesh gateways. The second argument starts external programs.
-            cluster.federate_by_gateways(self.server.store, local.check_environment.start)
+            MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, basic.clock).setServiceParent(self)
+
+    def _reload_when_files_change(self) -> None:
+        from txconsul.agent.lifecycle.auto_reload_config import ChangedFiles, files_of
+
+        ChangedFiles(
+            lambda: files_of(self.reloading.current, self.reloading.refused_files),
+            self.reloading.hang_up,
+            self._basic.clock,
+            self._basic.stores.configuration,
+        ).setServiceParent(self)
+
+    def _make_watchers(self) -> None:
+        configuration, basic = self._configuration, self._basic
         # The cursors record what each watch has last reported to its handler.
         cursors = Cursors(configuration.data_dir or None, basic.file_writer)
         self._watchers = Watchers(cursors, partial(self._make_watcher, cursors), basic.tokens.default)
         # Watches use the HTTP API, whose listener was added earlier, and so has the new token by then.
         basic.tokens.listen(lambda: self._watchers.change_default_token(basic.tokens.default))
         self._watchers.change(configured_watches(configuration.watches))
-        self._external_checks = ExternalCheckParts(basic, requests.door)
-        if configuration.auto_reload_config:
-            from txconsul.agent.lifecycle.auto_reload_config import ChangedFiles, files_of
-
-            ChangedFiles(
-                lambda: files_of(self.reloading.current, self.reloading.refused_files),
-                self.reloading.hang_up,
-                clock,
-                stores.configuration,
-            ).setServiceParent(self)
 
     def _make_watcher(self, cursors: Cursors, watch: ConfiguredWatch) -> Watcher:
         """Return the service that runs one of the configuration's C{watches}, and calls its handler for each change."""
