@@ -75,22 +75,7 @@ class BasicParts:
         self.disk_usage = DiskUsage(configuration.data_dir, stores.files, clock)
         self.job_registry = JobRegistry(lambda: parent.jobs, clock.seconds, environment.now_utc)
 
-        sinks = sinks_for(configuration.telemetry, self.network, configuration.plugins)
-        self.telemetry = Telemetry(metrics, clock, environment.now_utc, environment.collector_callbacks, sinks)
-        self.telemetry.setServiceParent(parent)
-        of_raft, texts = (stores.log, stores.stable, stores.snapshots), _own_texts(configuration, stores, secured)
-        self._data_files = DataFiles(
-            stores.data_directory, of_raft, texts, stores.files, self.warnings, stores.foreign_reason
-        )
-        addresses = (*configuration.http_addresses, *configuration.https_addresses, *configuration.grpc_addresses)
-        self._socket_files = SocketFiles([one.path for one in addresses if one.path], stores.files, self.warnings)
-        self.telemetry.listeners.append(lambda _: self.compare_files())
-        metrics.gauges(lambda: runtime_gauges(self.telemetry, environment.memory_blocks))
-        metrics.gauges(self.job_registry.gauges)
-        if configuration.telemetry.enable_host_metrics:
-            times = CPUTimes()
-            metrics.gauges(lambda: host_gauges(times, self.disk_usage))
-
+        self._add_telemetry_and_file_checks()
         self.cache_budget = CacheBudget(configuration, clock, metrics)
         self.cache_budget.setServiceParent(parent)
         self.budget = self.cache_budget.budget
@@ -121,6 +106,25 @@ class BasicParts:
             self.local.on_service_added = self.owners.add_service
             self.owners.setServiceParent(parent)
             self.unconfirmed.setServiceParent(parent)
+
+    def _add_telemetry_and_file_checks(self) -> None:
+        configuration, stores, environment, metrics = self.configuration, self.stores, self.environment, self.metrics
+        sinks = sinks_for(configuration.telemetry, self.network, configuration.plugins)
+        self.telemetry = Telemetry(metrics, self.clock, environment.now_utc, environment.collector_callbacks, sinks)
+        self.telemetry.setServiceParent(self.parent)
+        raft_stores = (stores.log, stores.stable, stores.snapshots)
+        texts = _own_texts(configuration, stores, self.secured)
+        self._data_files = DataFiles(
+            stores.data_directory, raft_stores, texts, stores.files, self.warnings, stores.foreign_reason
+        )
+        addresses = (*configuration.http_addresses, *configuration.https_addresses, *configuration.grpc_addresses)
+        self._socket_files = SocketFiles([one.path for one in addresses if one.path], stores.files, self.warnings)
+        self.telemetry.listeners.append(lambda _: self.compare_files())
+        metrics.gauges(lambda: runtime_gauges(self.telemetry, environment.memory_blocks))
+        metrics.gauges(self.job_registry.gauges)
+        if configuration.telemetry.enable_host_metrics:
+            times = CPUTimes()
+            metrics.gauges(lambda: host_gauges(times, self.disk_usage))
 
     def compare_files(self) -> None:
         """Start a background check of whether a file that the agent needs was deleted."""
