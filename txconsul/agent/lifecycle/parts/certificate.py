@@ -25,7 +25,7 @@ from txconsul.agent.tokens.default_token import with_token
 from txconsul.rpc.dialer import Dialer
 
 if TYPE_CHECKING:
-    from txconsul.agent.auto_config.client import ReceivedConfiguration
+    from txconsul.agent.auto_config.client import AutoConfigRequest, ReceivedConfiguration
 
 
 def add_certificate(
@@ -70,7 +70,6 @@ def add_certificate(
         request = AutoEncryptRequest(configuration.datacenter, dialer, basic.clock, tokens, find_servers)
     else:
         from txconsul.agent.auto_config.client import AutoConfigRequest
-        from txconsul.agent.auto_config.moved_servers import MovedServers
 
         request = AutoConfigRequest(
             configuration,
@@ -82,15 +81,7 @@ def add_certificate(
             known_servers=known_servers,
             tokens=tokens,
         )
-        cluster.pools.when_open().addCallback(lambda _: received.follow_key(cluster.pools.lan.adopt_key))
-        find = Discovery(basic.network, local.check_environment.start, configuration.plugins).find
-        moved = MovedServers(
-            lambda: reloading.current,
-            lambda entry: entry_source(entry, configuration.ports.server, basic.network, find),
-            request.gossip_addresses,
-            basic.clock,
-        )
-        cluster.join_sources.append(moved.sources)
+        _follow_key_and_servers(basic, cluster, local, reloading, received, request)
     cache = with_token(requests.cache, lambda: tokens.agent, configuration.acl)
     certificate: AutomaticCertificate = AutomaticCertificate(
         configuration,
@@ -106,3 +97,24 @@ def add_certificate(
     )
     certificate.setServiceParent(basic.parent)
     return certificate
+
+
+def _follow_key_and_servers(
+    basic: BasicParts,
+    cluster: ClusterParts,
+    local: LocalParts,
+    reloading: Reloading,
+    received: ReceivedConfiguration,
+    request: AutoConfigRequest,
+) -> None:
+    from txconsul.agent.auto_config.moved_servers import MovedServers
+
+    cluster.pools.when_open().addCallback(lambda _: received.follow_key(cluster.pools.lan.adopt_key))
+    find = Discovery(basic.network, local.check_environment.start, basic.configuration.plugins).find
+    moved = MovedServers(
+        lambda: reloading.current,
+        lambda entry: entry_source(entry, basic.configuration.ports.server, basic.network, find),
+        request.gossip_addresses,
+        basic.clock,
+    )
+    cluster.join_sources.append(moved.sources)
