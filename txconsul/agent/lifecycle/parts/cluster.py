@@ -39,12 +39,11 @@ class ClusterParts:
     """
 
     def __init__(self, basic: BasicParts) -> None:
-        configuration, environment, stores = basic.configuration, basic.environment, basic.stores
+        configuration = basic.configuration
         self._basic = basic
         self._federation: GatewayFederation | None = None
         self.join_sources: list[AddressSources] = []
         self.tls = _make_tls(basic)
-        credentials = None if basic.secured is None else basic.secured.credentials
         wan_servers = WANServers()
         self.services = NetworkServices(basic.clock)
         unlimited = make_links(
@@ -66,7 +65,38 @@ class ClusterParts:
             basic.network.add_wan_share(configuration.serf_wan_bind.endpoint())
             self.single_port = wan_port.SinglePort(links.wan_gossip, configuration.serf_wan_allowed_cidrs)
 
-        self.pools = pools = Pools(
+        self.pools = pools = self._make_pools()
+        if pools.wan is not None:
+            pools.listen(lambda pool, event: wan_servers.on_event(event) if pool is pools.wan else None)
+        if not configuration.acl.enabled:
+            pools.listen(ServersWithACLs(basic.warnings).on_event)
+        self.wan_encryption = WANEncryption(configuration, unlimited, pools, self.tls)
+        pools.setServiceParent(basic.parent)
+        PoolMetrics(pools, basic.metrics, configuration.datacenter, basic.clock).setServiceParent(basic.parent)
+
+        self.grpc_tls = GRPCTLSPort(configuration, links.clients, basic.metrics)
+        if configuration.telemetry.certificate_enabled:
+            self._watch_certificate_expiry()
+
+        self.dialer = Dialer(
+            links.rpc,
+            self.tls.outgoing,
+            bind_address=configuration.rpc_source_address,
+            # The limits are for listeners only, and their wrapper would hide that a network is an IServerNetwork.
+            network_to=lambda peer: unlimited.wan_calls if self._is_on_wan_link(peer) else links.rpc,
+        )
+        self.tls.listen(self.dialer.on_settings_changed)
+        self.routing = self._make_routing()
+        self.routing.setServiceParent(basic.parent)
+        self.primaries = PrimaryComparison(pools, self.routing, basic.clock)
+        if pools.wan is not None:
+            self.primaries.setServiceParent(basic.parent)
+
+    def _make_pools(self) -> Pools:
+        basic, links = self._basic, self.links
+        configuration, environment, stores = basic.configuration, basic.environment, basic.stores
+        credentials = None if basic.secured is None else basic.secured.credentials
+        return Pools(
             configuration,
             stores.node_id,
             basic.network,
@@ -85,55 +115,37 @@ class ClusterParts:
             keys=None if credentials is None else (credentials.lan_keys, credentials.wan_keys),
             build=environment.build,
         )
-        if pools.wan is not None:
-            pools.listen(lambda pool, event: wan_servers.on_event(event) if pool is pools.wan else None)
-        if not configuration.acl.enabled:
-            pools.listen(ServersWithACLs(basic.warnings).on_event)
-        self.wan_encryption = WANEncryption(configuration, unlimited, pools, self.tls)
-        pools.setServiceParent(basic.parent)
-        PoolMetrics(pools, basic.metrics, configuration.datacenter, basic.clock).setServiceParent(basic.parent)
 
-        self.grpc_tls = GRPCTLSPort(configuration, links.clients, basic.metrics)
-        if (telemetry := configuration.telemetry).certificate_enabled:
-            days = (
-                telemetry.certificate_critical_days,
-                telemetry.certificate_warning_days,
-                telemetry.certificate_info_days,
-            )
-            expiry = CertificateExpiry(
-                lambda: self.tls.certificate,
-                environment.now_utc,
-                basic.clock,
-                renewed=configuration.tls.automatic,
-                days=days,
-            )
-            expiry.setServiceParent(basic.parent)
-            basic.metrics.gauges(expiry.gauges)
-
-        self.dialer = Dialer(
-            links.rpc,
-            self.tls.outgoing,
-            bind_address=configuration.rpc_source_address,
-            # The limits are for listeners only, and their wrapper would hide that a network is an IServerNetwork.
-            network_to=lambda peer: unlimited.wan_calls if self._is_on_wan_link(peer) else links.rpc,
+    def _watch_certificate_expiry(self) -> None:
+        basic, telemetry = self._basic, self._basic.configuration.telemetry
+        days = (
+            telemetry.certificate_critical_days,
+            telemetry.certificate_warning_days,
+            telemetry.certificate_info_days,
         )
-        self.tls.listen(self.dialer.on_settings_changed)
-        rng = environment.fork_random()
-        self.routing = Routing(
-            configuration,
+        expiry = CertificateExpiry(
+            lambda: self.tls.certificate,
+            basic.environment.now_utc,
+            basic.clock,
+            renewed=basic.configuration.tls.automatic,
+            days=days,
+        )
+        expiry.setServiceParent(basic.parent)
+        basic.metrics.gauges(expiry.gauges)
+
+    def _make_routing(self) -> Routing:
+        basic = self._basic
+        return Routing(
+            basic.configuration,
             basic.network,
             self.dialer,
-            pools,
-            rng,
+            self.pools,
+            basic.environment.fork_random(),
             basic.metrics,
-            stores.configuration,
+            basic.stores.configuration,
             basic.budget,
             basic.environment.wrote,
         )
-        self.routing.setServiceParent(basic.parent)
-        self.primaries = PrimaryComparison(pools, self.routing, basic.clock)
-        if pools.wan is not None:
-            self.primaries.setServiceParent(basic.parent)
 
     def _is_on_wan_link(self, peer: Peer) -> bool:
         """Return whether a server is in another datacenter, or is called at its WAN gossip port, as the doctor may."""
