@@ -44,41 +44,14 @@ class LocalParts:
             basic.servers_back,
         )
 
-        def warn_of_damage(is_damaged: bool) -> None:
-            if is_damaged:
-                basic.warnings.add(LOST_REGISTRATION, "A service or a check is missing, because its file is damaged")
-            else:
-                basic.warnings.remove(LOST_REGISTRATION)
-
-        def warn_of_unstored(is_unstored: bool) -> None:
-            if is_unstored:
-                basic.warnings.add(UNSTORED_CHANGE, "A change of a service or a check was not stored")
-            else:
-                basic.warnings.remove(UNSTORED_CHANGE)
-
-        def keep_defaults(id: str, token: str, request: ReadRequest) -> None:
-            token = token or (tokens.agent if configuration.acl.sends_tokens else "")
-            requests.proxy_tokens.add(id, token, "defaults")
-            requests.cache.keep_for(id, token, resolve_service_config.name, request)
-
-        # A server has the entries itself.
-        source = (
-            as_agent if configuration.server else with_token(requests.cache, lambda: tokens.agent, configuration.acl)
-        )
-        self.entries = entries = ServiceEntries(
-            source,
-            datacenter,
-            clock,
-            enabled=configuration.enable_central_service_config,
-            keep=None if configuration.server else keep_defaults,
-        )
+        self.entries = entries = _service_entries(basic, requests)
         entries.setServiceParent(basic.parent)
         self.registrations = Registrations(
             node,
             local,
             self.running_checks,
             entries,
-            DefinitionFiles(configuration.data_dir or None, basic.file_writer, warn_of_damage, warn_of_unstored),
+            _definition_files(basic),
             clock,
             basic.environment.now_utc,
             (ports.sidecar_min, ports.sidecar_max),
@@ -88,25 +61,7 @@ class LocalParts:
         )
         self.registrations.change_default_token(tokens.default)
         self.registrations.setServiceParent(basic.parent)
-        own = registration_of(configuration, basic.stores.node_id)
-        delegate = requests.delegate
-        self.catalog = CatalogSync(
-            configuration,
-            own,
-            local,
-            entries,
-            delegate.rate_limiters.own,
-            delegate.context,
-            delegate.register,
-            cluster.pools,
-            tokens,
-            basic.network,
-            basic.rng,
-        )
-        self.catalog.anti_entropy.on_unreachable = basic.servers_back.report_failure
-        basic.servers_back.listen(self.catalog.anti_entropy.compare_soon)
-        if requests.server is not None:
-            requests.server.autopilot.on_metadata_missing = self.catalog.anti_entropy.compare_soon
+        self._make_catalog_sync(basic, cluster, requests)
 
         run_command = None
         if not configuration.disable_remote_exec:
@@ -122,3 +77,59 @@ class LocalParts:
             node, self.registrations.services, basic.environment.new_id, leader_changed, run_command, clock.seconds
         )
         self.user_events.listen_to(cluster.pools)
+
+    def _make_catalog_sync(self, basic: BasicParts, cluster: ClusterParts, requests: RequestParts) -> None:
+        own_node = registration_of(basic.configuration, basic.stores.node_id)
+        delegate = requests.delegate
+        self.catalog = CatalogSync(
+            basic.configuration,
+            own_node,
+            basic.local,
+            self.entries,
+            delegate.rate_limiters.own,
+            delegate.context,
+            delegate.register,
+            cluster.pools,
+            basic.tokens,
+            basic.network,
+            basic.rng,
+        )
+        self.catalog.anti_entropy.on_unreachable = basic.servers_back.report_failure
+        basic.servers_back.listen(self.catalog.anti_entropy.compare_soon)
+        if requests.server is not None:
+            requests.server.autopilot.on_metadata_missing = self.catalog.anti_entropy.compare_soon
+
+
+def _service_entries(basic: BasicParts, requests: RequestParts) -> ServiceEntries:
+    configuration, tokens = basic.configuration, basic.tokens
+
+    def keep_defaults(id: str, token: str, request: ReadRequest) -> None:
+        token = token or (tokens.agent if configuration.acl.sends_tokens else "")
+        requests.proxy_tokens.add(id, token, "defaults")
+        requests.cache.keep_for(id, token, resolve_service_config.name, request)
+
+    # A server has the entries itself.
+    source = requests.door if configuration.server else requests.cache
+    return ServiceEntries(
+        with_token(source, lambda: tokens.agent, configuration.acl),
+        configuration.datacenter,
+        basic.clock,
+        enabled=configuration.enable_central_service_config,
+        keep=None if configuration.server else keep_defaults,
+    )
+
+
+def _definition_files(basic: BasicParts) -> DefinitionFiles:
+    def warn_of_damage(is_damaged: bool) -> None:
+        if is_damaged:
+            basic.warnings.add(LOST_REGISTRATION, "A service or a check is missing, because its file is damaged")
+        else:
+            basic.warnings.remove(LOST_REGISTRATION)
+
+    def warn_of_unstored(is_unstored: bool) -> None:
+        if is_unstored:
+            basic.warnings.add(UNSTORED_CHANGE, "A change of a service or a check was not stored")
+        else:
+            basic.warnings.remove(UNSTORED_CHANGE)
+
+    return DefinitionFiles(basic.configuration.data_dir or None, basic.file_writer, warn_of_damage, warn_of_unstored)
