@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.caching import CachedServer
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.listeners.dns import dns_settings
-from txconsul.agent.requests.cache_settings import CACHED, fetch_limits, measure
+from txconsul.agent.requests.cache_settings import CACHED, fetch_limits, publish_cache_metrics
 from txconsul.caching.entry import RETENTION_SECONDS, FetchLimits
 from txconsul.metrics.metrics import Metrics
 from txconsul.metrics.names import help_of
@@ -24,7 +24,7 @@ class MetricTests(SynchronousTestCase):
     def test_told(self) -> None:
         """Hits, misses and fetches by kind, all fetches, and the number of entries."""
         server, metrics = CachedServer(), Metrics()
-        measure(server.cache, metrics)
+        publish_cache_metrics(server.cache, metrics)
         server.register("n1")
         web = ServiceSpecificRequest(datacenter="dc1", service_name="web")
         server.ask("Health.ServiceNodes", web)
@@ -53,7 +53,7 @@ class MetricTests(SynchronousTestCase):
     def test_expired(self) -> None:
         """An entry that is not used for three days is removed."""
         server, metrics = CachedServer(), Metrics()
-        measure(server.cache, metrics)
+        publish_cache_metrics(server.cache, metrics)
         server.ask("Health.ServiceNodes", ServiceSpecificRequest(datacenter="dc1", service_name="web"))
         server.turn()
         self.assertEqual(len(server.cache), 1)

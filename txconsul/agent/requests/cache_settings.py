@@ -61,7 +61,7 @@ def agent_cache(
     )
 
 
-def measure(cache: AgentCache, metrics: IMetricSink) -> None:
+def publish_cache_metrics(cache: AgentCache, metrics: IMetricSink) -> None:
     """Publish the cache's counters under Consul's names."""
     counts = cache.counts
     kinds = [kind.name for kind in CACHED.values()]

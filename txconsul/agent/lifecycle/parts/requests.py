@@ -28,7 +28,7 @@ from txconsul.agent.local.catalog_sync import registration_of
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.leaf_requests import SigningContext
 from txconsul.agent.mesh.stored_leaves import StoredLeaves
-from txconsul.agent.requests.cache_settings import agent_cache, measure
+from txconsul.agent.requests.cache_settings import agent_cache, publish_cache_metrics
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
 from txconsul.agent.requests.server_load import ask_servers
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
@@ -76,11 +76,12 @@ class RequestParts:
         certificates, which read through that cache.
         """
         configuration, environment, clock, budget = basic.configuration, basic.environment, basic.clock, basic.budget
-        wait = configuration.default_query_time  # how long a blocking query waits if it names no time
         self.proxy_tokens = basic.proxy_tokens
         self._owners = basic.owners
         self._stored_tokens: StoredTokens | None = None
-        self.coalescer = QueryCoalescer(cluster.routing.forwarder, clock, wait, configuration.max_query_time, budget)
+        self.coalescer = QueryCoalescer(
+            cluster.routing.forwarder, clock, configuration.default_query_time, configuration.max_query_time, budget
+        )
 
         self.server: ServerService | None = None
         self.delegate: ServerDelegate | ClientDelegate = (
@@ -114,14 +115,18 @@ class RequestParts:
         # Forget a proxy's token when the proxy is deregistered. RegisteredProxies, which is built later, replaces this
         # callback with its own, and then calls this one from there.
         basic.local.service_changed = self.proxy_tokens.service_changed
-        measure(self.cache, basic.metrics)  # publishes the cache's counters as metrics
+        publish_cache_metrics(self.cache, basic.metrics)
         self.contact = self._watch_servers(basic, cluster)
+        self._add_leaf_certificates(basic, cluster)
+
+    def _add_leaf_certificates(self, basic: BasicParts, cluster: ClusterParts) -> None:
+        configuration, environment = basic.configuration, basic.environment
         self.signing = SigningContext(
             basic.stores.signing,
             environment.random.randbytes,
             basic.rng,
             environment.now_utc,
-            clock,
+            basic.clock,
             lambda: _count_agents(cluster.pools.lan),
         )
         stored_leaves = (
@@ -134,8 +139,8 @@ class RequestParts:
             configuration.datacenter,
             self.cache,
             self.signing,
-            wait=wait,
-            budget=budget,
+            wait=configuration.default_query_time,
+            budget=basic.budget,
             stored=stored_leaves,
             metrics=metrics,
         )
