@@ -422,22 +422,8 @@ def _validate_connect(configuration: AgentConfiguration, values: MergedValues) -
 
 
 def _add_warnings(configuration: AgentConfiguration, values: MergedValues) -> None:
-    server, bootstrap, expect = configuration.server, configuration.bootstrap, configuration.bootstrap_expect
-    see = "See https://developer.hashicorp.com/docs/internals/consensus.html#deployment-table"
-    values.warn_if(
-        server and not bootstrap and expect == 2,
-        f"bootstrap_expect = 2: A cluster with 2 servers will provide no failure tolerance. {see}",
-    )
-    values.warn_if(
-        server and not bootstrap and expect > 2 and expect % 2 == 0,
-        "bootstrap_expect is even number: A cluster with an even number of servers does not achieve optimum"
-        f" fault tolerance. {see}",
-    )
-    values.warn_if(server and bootstrap and expect == 0, "bootstrap = true: do not enable unless necessary")
-    if configuration.read_replica:
-        values.warn_if(expect, "bootstrap_expect has no effect on a read replica")
-    else:
-        values.warn_if(server and not bootstrap and expect > 1, f"bootstrap_expect > 0: expecting {expect} servers")
+    _warn_of_bootstrap(configuration, values)
+    server = configuration.server
     values.warn_if(
         server and configuration.use_streaming_backend and not configuration.enable_streaming,
         "use_streaming_backend = true requires rpc.enable_streaming on servers to work properly",
@@ -486,6 +472,25 @@ def _add_warnings(configuration: AgentConfiguration, values: MergedValues) -> No
         "enable_script_checks without ACLs and without http_config.allow_write_http_from lets every client of"
         " the HTTP API run commands here; enable_local_script_checks takes checks from files only",
     )
+
+
+def _warn_of_bootstrap(configuration: AgentConfiguration, values: MergedValues) -> None:
+    server, bootstrap, expect = configuration.server, configuration.bootstrap, configuration.bootstrap_expect
+    see = "See https://developer.hashicorp.com/docs/internals/consensus.html#deployment-table"
+    values.warn_if(
+        server and not bootstrap and expect == 2,
+        f"bootstrap_expect = 2: A cluster with 2 servers will provide no failure tolerance. {see}",
+    )
+    values.warn_if(
+        server and not bootstrap and expect > 2 and expect % 2 == 0,
+        "bootstrap_expect is even number: A cluster with an even number of servers does not achieve optimum"
+        f" fault tolerance. {see}",
+    )
+    values.warn_if(server and bootstrap and expect == 0, "bootstrap = true: do not enable unless necessary")
+    if configuration.read_replica:
+        values.warn_if(expect, "bootstrap_expect has no effect on a read replica")
+    else:
+        values.warn_if(server and not bootstrap and expect > 1, f"bootstrap_expect > 0: expecting {expect} servers")
 
 
 def _warn_of_omitted_acl_enabled(configuration: AgentConfiguration, values: MergedValues) -> None:
