@@ -6,13 +6,12 @@ Its clock, stores, transport and randomness are arguments, so that a whole serve
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, BinaryIO
 
-from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
@@ -228,7 +227,20 @@ class ServerService(ReportingMultiService, Observer):
         self._complete_context(stores, lan_servers, forwarder)
         self.door = self._make_door()
         self.autopilot.setServiceParent(self)
-        self.duties: LeaderDuties = self._make_duties(timers, (positions, expiry), may_add)
+        self.duties: LeaderDuties = LeaderDuties(
+            settings,
+            self.context,
+            self.consensus,
+            self.autopilot,
+            group,
+            environment,
+            self.mesh,
+            timers,
+            (positions, expiry),
+            agreement,
+            self.guards.admission,
+            may_add,
+        )
         RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
         self.ready: Deferred[None] = Deferred()
         self.on_restore: list[Callable[[], object]] = []
@@ -340,7 +352,14 @@ class ServerService(ReportingMultiService, Observer):
             self._on_restore,
         )
         return ServerContext(
-            status=AgentStatus(settings.datacenter, True, False, False, False, settings.read_replica),
+            status=AgentStatus(
+                settings.datacenter,
+                is_server=True,
+                is_leader=False,
+                leader_known=False,
+                caught_up=False,
+                is_replica=settings.read_replica,
+            ),
             ask=self._ask,
             store=self.store,
             consensus=self.consensus,
@@ -396,24 +415,6 @@ class ServerService(ReportingMultiService, Observer):
         if not self._settings.peering:
             methods = disable_feature(methods, "peering", PeeringDisabled)
         return (MeasuredDoor if self._metrics.reports(CALL) else Door)(self.context, methods)
-
-    def _make_duties(
-        self, timers: SessionTTL, writers: Iterable[Service], may_add: Callable[[ServerParts], bool]
-    ) -> LeaderDuties:
-        return LeaderDuties(
-            self._settings,
-            self.context,
-            self.consensus,
-            self.autopilot,
-            self._group,
-            self._environment,
-            self.mesh,
-            timers,
-            writers,
-            self._agreement,
-            self.guards.admission,
-            may_add,
-        )
 
     def _other_jobs(self) -> Iterator[Job]:
         yield self.consensus.snapshot_job
