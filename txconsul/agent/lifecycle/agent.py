@@ -181,7 +181,14 @@ class Agent(ReportingMultiService):
         self._make_watchers()
         self._external_checks = ExternalCheckParts(basic, requests.door)
         if configuration.auto_reload_config:
-            self._reload_when_files_change()
+            from txconsul.agent.lifecycle.auto_reload_config import ChangedFiles, files_of
+
+            ChangedFiles(
+                lambda: files_of(self.reloading.current, self.reloading.refused_files),
+                self.reloading.hang_up,
+                clock,
+                stores.configuration,
+            ).setServiceParent(self)
 
     def _add_certificate_parts(self) -> None:
         basic, cluster, requests = self._basic, self._cluster, self._requests
@@ -211,16 +218,6 @@ class Agent(ReportingMultiService):
         elif self.tls.is_mutual and not configuration.server:
             # This agent has certificate files, but must also accept agents whose certificates the servers have issued.
             MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, basic.clock).setServiceParent(self)
-
-    def _reload_when_files_change(self) -> None:
-        from txconsul.agent.lifecycle.auto_reload_config import ChangedFiles, files_of
-
-        ChangedFiles(
-            lambda: files_of(self.reloading.current, self.reloading.refused_files),
-            self.reloading.hang_up,
-            self._basic.clock,
-            self._basic.stores.configuration,
-        ).setServiceParent(self)
 
     def _make_watchers(self) -> None:
         configuration, basic = self._configuration, self._basic

@@ -343,14 +343,6 @@ class ServerService(ReportingMultiService, Observer):
         if settings.follower_reads and self._leaders is not None:
             read_indexes = ReadIndexes(self.consensus, self._leaders, clock, settings.hold_timeout, metrics)
             read_indexes.setServiceParent(self)
-        archives = SnapshotArchives(
-            self.consensus,
-            self._slices,
-            self.new_scratch_file,
-            lambda: self.guards.rewriter,
-            partial(record_after_restore, self.store, environment.new_id, takes_snapshots=settings.takes_snapshots),
-            self._on_restore,
-        )
         return ServerContext(
             status=AgentStatus(
                 settings.datacenter,
@@ -370,7 +362,7 @@ class ServerService(ReportingMultiService, Observer):
             max_query_time=settings.max_query_time,
             hold_timeout=settings.hold_timeout,
             node_name=self._group.name_of,
-            snapshots=archives,
+            snapshots=self._make_snapshot_archives(),
             metrics=metrics,
             budget=self._budget,
             own_name=settings.name,
@@ -394,6 +386,17 @@ class ServerService(ReportingMultiService, Observer):
             risks_promotion=self._risks_promotion,
             is_admitted=lambda member: self.guards.admission.is_admitted(member),
             identity=identity,
+        )
+
+    def _make_snapshot_archives(self) -> SnapshotArchives:
+        settings, environment = self._settings, self._environment
+        return SnapshotArchives(
+            self.consensus,
+            self._slices,
+            self.new_scratch_file,
+            lambda: self.guards.rewriter,
+            partial(record_after_restore, self.store, environment.new_id, takes_snapshots=settings.takes_snapshots),
+            self._on_restore,
         )
 
     def _complete_context(self, stores: Stores, lan_servers: Servers, forwarder: Forwarder | None) -> None:
