@@ -127,6 +127,7 @@ class ReportTests(SynchronousTestCase):
             for name in names.split():
                 setattr(owner, name, AsyncMock(return_value=MagicMock()))
         reporter.history.failed_clients = dict.fromkeys("ab", pack_time(0))
+        reporter._current_state = partial(Reporter._current_state, reporter)
         report = self.successResultOf(Deferred.fromCoroutine(Reporter.report(reporter, permitted("node:read:b"))))
         self.assertEqual(([one.node for one in report.failed_clients], report.failed_client_count), (["b"], 2))
 
