@@ -25,8 +25,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from weakref import finalize
 
 import msgspec
@@ -40,7 +40,7 @@ from txconsul.interfaces import IHistoryStore, IReservingLogStore
 from txconsul.records.raft.log import Entry
 from txconsul.storage.defaults import SEGMENT_BYTES
 from txconsul.storage.disk_thread import Worker
-from txconsul.storage.file_system import DiskErrors, Files, make_missing, write_all
+from txconsul.storage.file_system import DiskErrors, Files
 from txconsul.storage.limited_worker import LimitedWorker
 from txconsul.storage.log_index import LogIndex, Segment, Tail
 from txconsul.storage.log_metrics import LogCounts
@@ -53,21 +53,17 @@ from txconsul.storage.log_segment_format import (
     encode_frames,
     encode_segment_header,
 )
-from txconsul.storage.recovery import NEW_SUFFIX, Newest, recover, segment_name, write_newest
+from txconsul.storage.recovery import recover, segment_name
 from txconsul.storage.repairs import Repair, repair_now
 from txconsul.storage.segment_reading import READ_BYTES_MAX, StoredEntries, locate, open_and_read
+from txconsul.storage.segment_writer import SegmentWriter
 
 #: The memory limit for the newest entries: enough for a follower that is one second behind under full load.
 TAIL_BYTES_MAX = 8 * 1024 * 1024
 #: The most entries taken at once, so that a call that needs a few does not copy a long tail.
 _SLICE_ENTRIES_MAX = 1024
-#: How much of the space after a small batch is filled with zeros, so that the next batches sync faster.
-_ZEROS_AHEAD_BYTES = 128 * 1024
-_SMALL_BATCH_BYTES = _ZEROS_AHEAD_BYTES // 4
 #: A segment is this many times as large as its reserve.
 _RESERVE_RATIO = 16
-#: Bytes after the first batch of a segment that is created although the disk has no space for one of the usual size.
-_SMALL_RESERVE_BYTES = 32 * 1024
 
 
 class _Flight(msgspec.Struct):
@@ -118,8 +114,6 @@ class SegmentLog:
     @ivar _segment_out_of_space: the segment whose last write has failed for lack of space, or None.
     @ivar _broken: the text of the error after which nothing may be written any more, or None.
     @ivar _closing: the Deferreds that wait for L{close}; None until it is called.
-    @ivar _zeros_end: the offset up to which the last segment's free space is filled with zeros. A batch that overwrites
-        zeros syncs faster than one in space that is only preallocated. Used only in the log's thread.
     @ivar _reading: the segment that is open for reading, and its file descriptor; or None.
     @ivar _close_spare_descriptor: closes a descriptor that the log holds only to give it up before it opens a segment
         for reading. So that open succeeds even at the process's limit of open files; a failed read stops the server.
@@ -167,6 +161,7 @@ class SegmentLog:
         self._segment_bytes = segment_bytes
         self._reserve_bytes = segment_bytes // _RESERVE_RATIO
         self._files = files or Files()
+        self._writer = SegmentWriter(self._files, directory, self._reserve_bytes)
         self._salt = salt
         self._seconds = seconds
         self._segment_since = seconds()  # when the newest segment was created, or else the log was opened
@@ -197,12 +192,9 @@ class SegmentLog:
         self._closing: list[Deferred[None]] | None = None
         self._released = False  # whether the files and the thread are closing or closed
         self._thread_has_ended = False
-        self._write_descriptor: int | None = None  # of the last segment; used only in the thread
-        self._zeros_end = 0
         self._reading: tuple[Segment, int] | None = None
         self._close_spare_descriptor: Callable[[], object] = lambda: None
         self._open_spare_descriptor()  # replaces that function, if it can open a descriptor
-        self._to_delete: list[str] = []  # files to delete, the oldest first; used only in the background thread
 
     # ---- the log as the caller sees it ----
 
@@ -390,7 +382,7 @@ class SegmentLog:
             else:
                 self.first = newest_deleted + 1
                 self._terms.drop_before(self.first)
-        self._background.run(self._unlink, [segment.path for segment in old]).addErrback(
+        self._background.run(self._writer.delete, [segment.path for segment in old]).addErrback(
             lambda failure: self.log.warn("Cannot delete old log segments: {reason}", reason=failure.value)
         )
 
@@ -455,7 +447,8 @@ class SegmentLog:
         self._flight = flight
         # Without a header, append to the last segment. Otherwise create a segment. If the batch may use the reserve,
         # it must be stored even on a nearly full disk, so its segment may be smaller than usual.
-        work = self._write if not header else self._create_any_size if is_reserved else self._create
+        writer = self._writer
+        work = writer.append if not header else writer.create_any_size if is_reserved else writer.create
         self._worker.run(work, segment, header + data).addCallbacks(self._on_written, self._on_write_failed)
 
     def _fits(self, segment: Segment, size: int, *, is_reserved: bool) -> bool:
@@ -552,7 +545,7 @@ class SegmentLog:
         if not self._released:  # the files and the thread are closed only once
             self._released = True
             self._close_read_descriptors()
-            self._worker.run(self._close_write_descriptor)
+            self._worker.run(self._writer.close)
             self._worker.close().addBoth(self._on_worker_closed)
         elif self._thread_has_ended:  # close() was called again on a closed log
             self._on_worker_closed(None)
@@ -564,90 +557,6 @@ class SegmentLog:
         closing, self._closing = self._closing, []  # not None, which would mean that the log is open
         for closed in closing:
             closed.callback(None)
-
-    # ---- in the thread ----
-
-    def _create_any_size(self, segment: Segment, data: bytes) -> None:
-        """
-        Create a segment for a batch that may use the reserve, and so must be stored even on a nearly full disk. If the
-        usual size does not fit, create a small segment: C{data} (its header and that batch) and a small reserve.
-        """
-        try:
-            self._create(segment, data)
-        except DiskFull:
-            segment.capacity = len(data) + min(_SMALL_RESERVE_BYTES, self._reserve_bytes)
-            self._create(segment, data)
-
-    def _create(self, segment: Segment, data: bytes) -> None:
-        """
-        Create a segment's file under a temporary name, write C{data} to it, sync it, and rename it. Then record in a
-        separate file that this is the newest segment, so that recovery would notice its loss.
-
-        @param data: the segment's header and its first batch.
-        """
-        files, new = self._files, segment.path + NEW_SUFFIX
-        # Another program may delete files. make_missing creates the log's directory again, and _refuse_if_deleted turns
-        # the loss of the new file into DiskFull, so that only this write fails.
-        with DiskErrors(new), _refuse_if_deleted(new):
-            make_missing(files, self._directory)
-            descriptor = files.open(new, os.O_RDWR | os.O_CREAT | os.O_TRUNC)
-        try:
-            with DiskErrors(new):
-                files.allocate(descriptor, segment.capacity)
-                write_all(files, descriptor, data, 0)
-                files.sync(descriptor)
-            with DiskErrors(segment.path, is_lost=True):
-                # Close the previous segment first: syncing the directory needs a free file descriptor.
-                self._close_write_descriptor()
-                with _refuse_if_deleted(new):
-                    files.rename(new, segment.path)
-                files.sync_directory(self._directory)
-        except BaseException:
-            files.close(descriptor)
-            with suppress(OSError):  # recovery deletes it
-                files.unlink(new)
-            raise
-        self._write_descriptor, self._zeros_end = descriptor, 0
-        with suppress(OSError):  # the segment is durable without that file, and the next start writes it
-            write_newest(files, self._directory, Newest(segment.sequence, files.size(descriptor)))
-        # With an open descriptor, the segment stays readable even if the data directory is deleted.
-        files.keep_open(segment.path)
-
-    def _write(self, segment: Segment, data: bytes) -> None:
-        """
-        Append one batch to a segment's file, and sync it.
-
-        The first write to a preallocated block changes the file's metadata, which doubles the time of a sync. So the
-        space after a small batch is filled with zeros. The next batches overwrite these, and do not have that cost.
-        """
-        files = self._files
-        with DiskErrors(segment.path):
-            if self._write_descriptor is None:
-                self._write_descriptor = files.open(segment.path, os.O_RDWR)
-            end = segment.end + len(data)
-            if end > self._zeros_end and len(data) <= _SMALL_BATCH_BYTES:
-                # Write the zeros first. Otherwise their failure would leave a complete batch that is reported as lost.
-                self._zeros_end = min(end + _ZEROS_AHEAD_BYTES, segment.capacity)
-                write_all(files, self._write_descriptor, bytes(self._zeros_end - end), end)
-            write_all(files, self._write_descriptor, data, segment.end)
-        # After a failed sync, the file's content is unknown. So is_lost makes the error fatal, even for a full disk.
-        with DiskErrors(segment.path, is_lost=True):
-            files.sync_data(self._write_descriptor)
-
-    def _close_write_descriptor(self) -> None:
-        if self._write_descriptor is not None:
-            self._files.close(self._write_descriptor)
-            self._write_descriptor = None
-
-    def _unlink(self, paths: list[str]) -> None:
-        """Delete files in order, each durably before the next, so that a crash leaves no gap between segments."""
-        # Files that an earlier call has failed to delete are still in the list, and go first.
-        self._to_delete += paths
-        while self._to_delete:
-            with suppress(FileNotFoundError):
-                self._files.unlink(self._to_delete[0])
-            self._files.sync_directory(self._directory)
-            del self._to_delete[0]
 
     # ---- reading ----
 
@@ -689,18 +598,6 @@ class SegmentLog:
         if self._reading is not None:
             self._files.close(self._reading[1])
             self._reading = None
-
-
-@contextmanager
-def _refuse_if_deleted(path: str) -> Iterator[None]:
-    """
-    Turn a C{FileNotFoundError} into L{DiskFull}, for a new segment that another program deletes before it is renamed.
-    Nothing is damaged then, and L{DiskFull} is the error that fails one write without breaking the log.
-    """
-    try:
-        yield
-    except FileNotFoundError:
-        raise DiskFull(f"the write was refused, reads go on: {path} was deleted while it was written") from None
 
 
 def _merge_cuts(older: Cut | None, newer: Cut | None) -> Cut | None:
