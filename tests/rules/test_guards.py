@@ -45,8 +45,8 @@ OPTIONAL = {
     "CheckRunner.must_wait": "it chooses when a run starts, and only checks with programs wait",
     "DNSServer.hides_all": "it chooses what the doctor counts, and changes no response",
     "DoorContext.is_silent": "it chooses how long a prepared query waits",
+    "Failover.has_token": "it chooses how long a request waits",
     "Fetcher.may_follow": "the default is the strict rule",
-    "Forwarder.has_token": "it chooses how long a request waits",
     "GossipPool.keeps_failed": "it chooses addresses for the next start, and the class is public",
     "GossipPool.refuse": "the class is public. Agents make their pools with Pools._pool, which requires it",
     "HTTPFactory.unreadable": "it words an error",
@@ -67,7 +67,7 @@ OPTIONAL = {
     "command.check_surplus": "it declares a command, and only maint has a check of its own",
     "context.verify_mode": "it is a number of Python's ssl module",
     "leaf.is_postponed": "it is a flag, which gets the value of a property",
-    "routing.forwarder.has_token": "see Forwarder.has_token",
+    "routing.forwarder.failover.has_token": "see Failover.has_token",
     "self.context.secure": "it has no default, and the constructor of the context's owner sets it",
     "self.server.context.is_silent": "see DoorContext.is_silent",
 }

@@ -5,10 +5,10 @@ The I{router} knows the servers and the order in which to use them. It I{suspect
 call I{stalls} if its connection is silent for too long: its Deferred then fails with L{CallStalled}, but the call goes
 on, and the error's attribute C{response} is a Deferred of its later outcome.
 
-A request's I{destination} is the other datacenter that it names, or else its method. A local server I{has no path} if
-it cannot pass a request on to the leader or to that datacenter. The router then chooses another local server for that
-destination, the I{alternative}. The variable C{framed} says that a server supports txconsul's own (I{typed}) encoding,
-and its own framing for bodies of up to L{BODY_BYTES_MAX}. Other calls use Consul's protocol.
+The variable C{framed} says that a server supports txconsul's own (I{typed}) encoding, and its own framing for bodies
+of up to L{BODY_BYTES_MAX}. Other calls use Consul's protocol.
+
+L{Failover} chooses other servers after a failure. Its module defines I{destination} and I{alternative}.
 
 Source: docs/internals/wire/rpc.md, section 4.
 """
@@ -27,35 +27,31 @@ from twisted.python.failure import Failure
 from txconsul import errors
 from txconsul.basics.sized_cache import Budget
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.door_context import NextHop
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import blocking_seconds, is_read
-from txconsul.errors import error_text, is_unknown_method
-from txconsul.language.duration import SECOND
+from txconsul.errors import is_unknown_method
 from txconsul.methods import peering
-from txconsul.methods.acl import queries, tokens
 from txconsul.methods.all_methods import METHODS
 from txconsul.methods.mesh.config_entries import exported_services
 from txconsul.methods.operator import snapshot, status
 from txconsul.methods.operator.cluster import transfer_leader
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
-from txconsul.records.query import Context, FromAgent, Relayed
+from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc.link import CallStalled
-from txconsul.rpc.router import CallDestination, RoutableServer, Router
+from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
 from txconsul.rpc_api.bodies import LongReplyForm, RawReply
+from txconsul.rpc_api.failover import Failover
 from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
 from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_message, is_without_path
-from txconsul.rpc_api.remote_requests import RemoteRequest
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache, cached_reply
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
 from txconsul.steps import Steps, finish
@@ -69,9 +65,6 @@ OLD_SECONDS = 5.0
 #: A longer reply is decoded in steps.
 LONG_BYTES = 1 << 16
 
-#: So much of a datacenter's name identifies it. A request can have a name of any length.
-_NAME_LENGTH_MAX = 128
-
 #: Looking up an enum member in its class is slow.
 _SERVER, _DATACENTER = NextHop.SERVER, NextHop.DATACENTER
 #: Consul's servers have these methods only in their gRPC services.
@@ -82,8 +75,6 @@ _BY_GRPC = frozenset(
         *(peering.trust_bundle, peering.trust_bundles_of_service, exported_services),
     )
 )
-#: With these methods, agents find the permissions of a token.
-_RESOLVING = frozenset(method.name for method in (tokens.token, queries.resolve_roles, queries.resolve_policies))
 
 
 class Calls(typing.Protocol):
@@ -114,8 +105,7 @@ class Forwarder:
 
     @ivar call_timeout: timeout in seconds for calls that are not blocking queries; it may be changed.
     @ivar results: the last results of reads, which servers need not send again.
-    @ivar is_stopping: the agent stops, so requests do not wait for suspected servers.
-    @ivar has_token: returns whether this server has cached the primary datacenter's token with the given secret.
+    @ivar failover: chooses other servers after a failure.
     """
 
     def __init__(
@@ -178,11 +168,7 @@ class Forwarder:
         self._do_long = do_long
         budget = budget or Budget()
         self.results = ResultCache(budget, count_rows)
-        self.is_stopping = False
-        self.has_token: Callable[[str], bool] = lambda secret: False
-        self._log = ThrottledLog(router.seconds)
-        #: Requests for other datacenters that wait until one of their servers is available.
-        self._waiting: dict[RemoteRequest, None] = {}
+        self.failover = Failover(router, self._send_to, hold_timeout, default_query_time, max_query_time)
         metrics = metrics or Metrics()
         self._failures = metrics.counter("client.rpc.failed")
         self._cross_dc_calls = metrics.counters("rpc.cross-dc", "datacenter")
@@ -198,26 +184,26 @@ class Forwarder:
         @param where: whether the request goes to the leader, to any server of this datacenter, or to another
             datacenter.
         """
-        router = self._router
+        router, failover = self._router, self.failover
         try:
             server = self._choose_server(where, method, request)
         except errors.DatacenterUnreachable:  # all servers of the other datacenter are suspected
-            if not self._may_wait(method, request, context):
+            if not failover.may_wait(method, request, context):
                 raise
-            waiting = self._remote_request(method, request, context, router.seconds())
+            waiting = failover.remote_request(method, request, context, router.seconds())
             waiting.wait()
             response = waiting.response
         else:
             response = self._send_to(server, method, request, context)
             if where is _DATACENTER:
-                response.addErrback(self._try_other_remotes, server, method, request, context, router.seconds())
+                response.addErrback(failover.try_other_remotes, server, method, request, context, router.seconds())
             options = getattr(request, "options", None)
             if options is not None and options.allow_stale:
                 response.addCallback(self._check_age, server)  # reports a server whose state is far behind the leader's
             if options is None or options.min_query_index <= 0:
                 self._on_plain_call(response, server)  # not a blocking query, so its duration shows a slow server
             elif where is _SERVER:  # a blocking query goes on at another local server if this one has no path
-                response.addErrback(self._try_alternative, {server.name}, method, request, context, router.seconds())
+                response.addErrback(failover.try_alternative, {server.name}, method, request, context, router.seconds())
         if context.token in ("", ANONYMOUS_SECRET):  # the anonymous token must not learn that ACLs have hidden rows
             response.addCallback(_without_filtered_flag)
         return response
@@ -226,107 +212,6 @@ class Forwarder:
         if type(response) is ReadResponse and response.last_contact > OLD_SECONDS and response.known_leader:
             self._on_old_response(server)
         return response
-
-    def resume_waiting(self) -> Steps[None]:
-        """Let each request that waits for another datacenter try again or fail, after a change among the servers."""
-        for remote_request in [*self._waiting]:
-            remote_request.resume()
-            yield
-
-    def _try_other_remotes(
-        self, failure: Failure, server: RoutableServer, method: str, request: Any, context: Context, started: float
-    ) -> object:
-        """
-        Continue a request at the other servers of a remote datacenter, after the first has failed or stayed silent.
-
-        @param started: when the request began.
-        @return: a Deferred of the response, or C{failure} itself if that is no error of txconsul, such as a
-            cancellation.
-        """
-        if not isinstance(failure.value, errors.TxconsulError | CallStalled):
-            return failure
-        remote_request = self._remote_request(method, request, context, started)
-        remote_request.on_failure(failure, server)  # decides whether and where to send the request again
-        return remote_request.response
-
-    def _remote_request(self, method: str, request: Any, context: Context, started: float) -> RemoteRequest:
-        """
-        Return a L{RemoteRequest}, which tries the servers of another datacenter in turn. The caller starts it, with its
-        C{on_failure} or C{wait}.
-
-        @param started: when the request began. A repeated blocking query waits only for the rest of its time.
-        """
-        options = getattr(request, "options", None)
-        blocks = options is not None and options.min_query_index > 0
-
-        def send(other: RoutableServer) -> Deferred[Any]:
-            if blocks:
-                return self._continue_at(other, method, request, context, started)
-            return self._send_to(other, method, request, context)
-
-        return RemoteRequest(
-            self._router,
-            request.datacenter,
-            send,
-            self._waiting,  # it adds itself to these while it waits for a server
-            reads=is_read(METHODS[method], request),
-            blocks=blocks,
-            may_wait=partial(self._may_wait, method, request, context),
-            hold_timeout=self._hold_timeout,
-        )
-
-    def _may_wait(self, method: str, request: Any, context: Context) -> bool:
-        """
-        Return whether a request should wait for another datacenter whose servers are all suspected to be down.
-
-        It waits while one of those servers may only be slow (C{is_awaited}). But it fails at once if:
-
-          - this agent is stopping;
-          - another agent sent it, and can repeat it at a local server that still reaches the datacenter. C{cut_off}
-            has the datacenters that such a server reaches and this one does not;
-          - it looks up a token that is cached here, since the setting C{acl.down_policy} can allow using that copy;
-          - it looks up the anonymous token, since waiting would delay C{/readyz} of client agents.
-        """
-        if self.is_stopping or (isinstance(context, FromAgent) and request.datacenter in self._router.cut_off):
-            return False
-        if method in _RESOLVING and (context.token in ("", ANONYMOUS_SECRET) or self.has_token(context.token)):
-            return False
-        return self._router.is_awaited(request.datacenter)
-
-    def _try_alternative(
-        self, failure: Failure, tried: set[str], method: str, request: Any, context: Context, started: float
-    ) -> object:
-        """
-        Continue a blocking query at another local server, if the server that got it has no path to the leader or
-        datacenter that the query needs. Other requests fail instead, so that their clients learn at once that a
-        datacenter is down.
-
-        @param tried: the names of the servers that have had the query.
-        @param started: when the query began.
-        """
-        # If the server had no path, _on_failure has already made the router choose an alternative.
-        server = self._router.alternatives.get(self._destination(method, request))
-        if server is None or server.name in tried:
-            return failure
-        if not (is_without_path(str(failure.value)) and is_read(METHODS[method], request)):
-            return failure
-        response = self._continue_at(server, method, request, context, started)
-        return response.addErrback(self._try_alternative, tried | {server.name}, method, request, context, started)
-
-    def _continue_at(
-        self, server: RoutableServer, method: str, request: Any, context: Context, started: float
-    ) -> Deferred[Any]:
-        """Send a blocking query to another server, with the wait time that is left since C{started}."""
-        wait = bounded_seconds(request.options.max_query_time, self._default_query_time, self._max_query_time)
-        left = max(1, round((started + wait - self._router.seconds()) * SECOND))  # in ns; 0 would mean the default
-        shorter = replace(request, options=replace(request.options, max_query_time=left))
-        # The context is a new one, because a Relayed context would send the original bytes, with the full wait time.
-        return self._send_to(server, method, shorter, Context(token=context.token, source=context.source))
-
-    def _destination(self, method: str, request: Any) -> CallDestination:
-        if request.datacenter in ("", self._router.datacenter):
-            return CallDestination(method=method)
-        return CallDestination(request.datacenter[:_NAME_LENGTH_MAX])
 
     def _send_to(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[Any]:
         """
@@ -513,7 +398,9 @@ class Forwarder:
         router = self._router
         if where is _SERVER:
             # There is an alternative if the usual server has failed to pass such a request on.
-            if router.alternatives and (alternative := router.alternatives.get(self._destination(method, request))):
+            if router.alternatives and (
+                alternative := router.alternatives.get(self.failover.destination(method, request))
+            ):
                 return alternative
             # reader() prefers a server that can serve the read from its own state, and local() prefers a voter.
             return router.reader(request.options.allow_stale) if METHODS[method].reads_state else router.local()
@@ -557,51 +444,20 @@ class Forwarder:
         if isinstance(error, errors.RemoteError):
             translated = error_from_message(HOP + str(error))
             cannot_serve = isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost)
-            destination = self._destination(method, request)
+            destination = self.failover.destination(method, request)
             # If the request is for another datacenter, the cause may lie there, and not in the local server.
             lacks_path = is_without_path(str(translated)) or (cannot_serve and destination.datacenter)
             if lacks_path and server.datacenter == self._router.datacenter:
-                self._avoid_for_destination(server, destination, translated)
+                self.failover.avoid_for_destination(server, destination, translated)
             elif cannot_serve:
-                self._skip(server, translated)
+                self.failover.skip(server, translated)
             return Failure(translated)
         if isinstance(error, errors.ServerUnreachable | errors.CallLost | errors.CallTimedOut):
-            self._skip(server, error)
+            self.failover.skip(server, error)
             message = str(error)
             prefix = NO_CONNECTION if isinstance(error, errors.ServerUnreachable) else HOP
             return Failure(type(error)(message if message.startswith(prefix) else prefix + message))
         return failure
-
-    def _skip(self, server: RoutableServer, error: Exception) -> None:
-        """
-        Prefer the other servers to one whose call has failed.
-
-        A client agent logs that, unless it is stopping, already suspects that server, or knows no other.
-        """
-        router = self._router
-        router.failed(server)
-        is_server = bool(router.own)  # own has this agent's name, if it is a server
-        if not (is_server or self.is_stopping or router.is_suspected(server)) and len(router.locals()) > 1:
-            self._log.info(
-                server.name,  # the key by which the log limits its lines
-                "A call has failed, so the next ones go to another server: server={server.name} error={error}",
-                server=server,
-                error=error_text(error),
-            )
-
-    def _avoid_for_destination(self, server: RoutableServer, destination: CallDestination, error: Exception) -> None:
-        """Make the router choose an alternative to a server that has no path to a destination, and log its choice."""
-        self._router.has_no_path(server, destination)
-        if (other := self._router.alternatives.get(destination)) is not None:
-            self._log.info(
-                server.name,  # the key by which the log limits its lines
-                "A server cannot pass a request on, so the next one goes to another: server={server.name} "
-                "next={other.name} destination={destination!a} error={error}",
-                server=server,
-                other=other,
-                destination=destination.datacenter or destination.method,
-                error=error_text(error),
-            )
 
 
 def _wait_if_stalled(failure: Failure) -> Any:

@@ -152,7 +152,7 @@ class Routing(Service):
         super().stopService()
         self._driver.stop()
         self._monitor.stop()
-        self.forwarder.is_stopping = True
+        self.forwarder.failover.is_stopping = True
         self._resume_waiting()
         self.leader_checks.stop()
         self._slow_calls.stop()
@@ -232,7 +232,7 @@ class Routing(Service):
         return None if there is None or not have_same_dimensions(here, there) else distance(here, there) / SECOND
 
     def _resume_waiting(self) -> None:
-        self._slices.run(self.forwarder.resume_waiting())
+        self._slices.run(self.forwarder.failover.resume_waiting())
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
         """Update the router when a gossip member joins, changes or leaves."""

@@ -414,7 +414,7 @@ def _remote_tokens(
             budget=budget,
             clock=network.clock,
         )
-        routing.forwarder.has_token = lambda secret: bool(resolver.accessor_of(secret))
+        routing.forwarder.failover.has_token = lambda secret: bool(resolver.accessor_of(secret))
         return resolver
 
     return create
