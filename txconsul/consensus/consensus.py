@@ -84,7 +84,7 @@ class Consensus(RaftRunner):
     def recent_syncs(self, seconds: float) -> list[float]:
         """How long each sync of the log took that ended in the last C{seconds}, in seconds; at most the last 16."""
         since = self._seconds() - seconds
-        return [took for ended, took in self._measures.syncs if ended >= since]
+        return [sync.seconds for sync in self._measures.syncs if sync.ended_at >= since]
 
     def barrier(self) -> Deferred[int]:
         """Append a barrier. The Deferred fires when all earlier proposals are applied here; it fails as L{propose}."""

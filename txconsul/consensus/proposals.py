@@ -45,9 +45,9 @@ class Proposals:
     is called a I{drain}.
 
     @ivar _applier: applies committed entries to the state, and reports each result to the command's waiter.
-    @ivar _measures: Raft's metrics, which include the durations of the recent syncs.
+    @ivar _metrics: Raft's metrics, which include the durations of the recent syncs.
     @ivar _queued: for each queued command its encoded data, its record, and the waiter that gets its outcome.
-    @ivar _bytes: the size of the data of the queued commands.
+    @ivar _queued_bytes: the size of the data of the queued commands.
     @ivar _first_queued_at: when the oldest queued command arrived. The metrics count a batch's commit time from then.
     @ivar _appended_since_sync: how many commands were appended since the last sync ended.
     @ivar _is_waiting: whether the next append is delayed after a sync, so that more commands can join it.
@@ -59,7 +59,7 @@ class Proposals:
         self,
         core: RaftCore,
         applier: Applier,
-        measures: RaftMetrics,
+        metrics: RaftMetrics,
         clock: IReactorTime,
         wall: Callable[[], bytes],
         schedule_drain: Callable[[], object],
@@ -73,12 +73,12 @@ class Proposals:
         """
         self._core = core
         self._applier = applier
-        self._measures = measures
+        self._metrics = metrics
         self._seconds = clock.seconds
         self._wall = wall
         self._schedule_drain = schedule_drain
         self._queued: list[tuple[bytes, object, Waiter]] = []
-        self._bytes = 0
+        self._queued_bytes = 0
         self._first_queued_at = 0.0
         self._appended_since_sync = 0
         self._group_size = 0
@@ -95,12 +95,12 @@ class Proposals:
         """
         is_first = not self._queued
         self._queued.append((data, record, waiter))
-        self._bytes += len(data)
+        self._queued_bytes += len(data)
         if is_first:
             self._first_queued_at = self._seconds()
         if len(self._queued) == self._group_size:  # all commands that were expected after the last sync have arrived
             self._end_wait()
-        elif (is_first or self._bytes >= BATCH_BYTES) and self._is_due():
+        elif (is_first or self._queued_bytes >= BATCH_BYTES) and self._is_due():
             # Other commands need not schedule anything: they are appended together with the first.
             self._schedule_drain()
 
@@ -116,9 +116,8 @@ class Proposals:
         queued commands wait only for one more poll of the sockets.
         """
         synced, self._appended_since_sync = self._appended_since_sync, 0
-        queued, syncs = len(self._queued), self._measures.syncs
-        # syncs[-1][1] is the duration of the last sync. After a very quick one, waiting costs more than it saves.
-        if synced >= GROUP_MIN and queued < GROUP_MAX and syncs and syncs[-1][1] > _CHEAP_SYNC_SECONDS:
+        queued, syncs = len(self._queued), self._metrics.syncs
+        if synced >= GROUP_MIN and queued < GROUP_MAX and syncs and syncs[-1].seconds > _CHEAP_SYNC_SECONDS:
             # Expect one new command for each synced one, in addition to those that are queued already.
             self._is_waiting, self._group_size = True, min(synced + queued, GROUP_MAX)
             self._wait_alarm.start(GROUP_SECONDS)
@@ -151,7 +150,7 @@ class Proposals:
         log = self._core.log
         # log.durable is the index of the newest synced entry. log.refused_from is 0 unless the disk is full.
         is_synced = log.durable == log.last and not self._is_waiting
-        return is_synced or self._bytes >= BATCH_BYTES or log.refused_from > 0
+        return is_synced or self._queued_bytes >= BATCH_BYTES or log.refused_from > 0
 
     def append(self) -> None:
         """
@@ -166,9 +165,9 @@ class Proposals:
         except (NoLeader, DiskFull) as error:
             self.refuse(partial(type(error), *error.args))  # each waiter gets its own copy of the error
             return
-        self._queued, self._bytes = [], 0
+        self._queued, self._queued_bytes = [], 0
         self._appended_since_sync += len(commands)
-        self._measures.record_dispatch(first_index, len(commands), self._first_queued_at)
+        self._metrics.record_dispatch(first_index, len(commands), self._first_queued_at)
         self._applier.add_proposals(first_index, EntryType.COMMAND, commands, records, waiters)
 
     def refuse(self, error: Callable[[], Exception]) -> None:
@@ -177,7 +176,7 @@ class Proposals:
 
         @param error: creates the exception, once for each command.
         """
-        queued, self._queued, self._bytes = self._queued, [], 0
+        queued, self._queued, self._queued_bytes = self._queued, [], 0
         self._end_wait()
         for _, _, waiter in queued:
             waiter.errback(error())

@@ -10,6 +10,8 @@ from collections import deque
 from collections.abc import Callable
 from math import inf
 
+from msgspec import Struct
+
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.messages import Role
 
@@ -17,6 +19,13 @@ from txconsul.raft.messages import Role
 _RECENT_SYNCS = 16
 
 _STATES = {Role.LEADER: "leader", Role.CANDIDATE: "candidate", Role.FOLLOWER: "follower"}
+
+
+class Sync(Struct, frozen=True):
+    """A completed sync of the log."""
+
+    ended_at: float
+    seconds: float
 
 
 class RaftMetrics:
@@ -28,7 +37,7 @@ class RaftMetrics:
     @ivar freezing: of a snapshot, the time until the state is frozen; C{creating}: until its file is open; C{writing}:
         until it is durable; C{snapshots}: all of it.
     @ivar user_restores: the number of users' snapshots to restore; C{restoring_for_user}: the time until that is done.
-    @ivar syncs: the last syncs of the log: when each ended, and its seconds.
+    @ivar syncs: the last syncs of the log.
     @ivar committed_logs: the number of log entries in the last batch that was committed; C{dispatched_logs}: in the
         last one that was written.
     """
@@ -59,7 +68,7 @@ class RaftMetrics:
         self._states = {role: metrics.counter(f"raft.state.{name}") for role, name in _STATES.items()}
         self._dispatched: deque[tuple[int, float]] = deque()
         self._committed_at = -inf
-        self.syncs: deque[tuple[float, float]] = deque(maxlen=_RECENT_SYNCS)
+        self.syncs: deque[Sync] = deque(maxlen=_RECENT_SYNCS)
 
     def record_dispatch(self, index: int, count: int, proposed_at: float) -> None:
         """A batch of commands was appended. The first has this index, and was proposed at this time."""
@@ -94,4 +103,4 @@ class RaftMetrics:
     def record_sync(self, started_at: float, now: float) -> None:
         """A sync of the log has succeeded."""
         self._syncs[self._leads].add((now - started_at) * 1000)
-        self.syncs.append((now, now - started_at))
+        self.syncs.append(Sync(now, now - started_at))

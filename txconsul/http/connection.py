@@ -38,7 +38,7 @@ from zope.interface import implementer
 
 from txconsul.http.deadlines import Deadlines
 from txconsul.http.parser import RequestReader
-from txconsul.http.request import BodyRefused, Request, RequestUnreadable
+from txconsul.http.request import HTTP_1_0, HTTP_1_1, BodyRefused, Request, RequestUnreadable
 from txconsul.http.response import HTTPResponse
 from txconsul.http.streaming import WHOLE_BODY_BYTES_MAX, WHOLE_STREAM_BODY_BYTES_MAX, Streaming, close
 from txconsul.net.interfaces import IStreamTransport
@@ -65,10 +65,11 @@ PARSED_BYTES = 1 << 7
 LINGER_BYTES_MAX = 1 << 23
 
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
-_NO_BODY = (204, 304)
+_STATUSES_WITHOUT_BODY = (204, 304)
+_REQUEST_TIMEOUT = 408
 #: Only these methods may run concurrently with later requests (RFC 9112, 9.3.2): a read must see the writes that were
 #: sent before it on the same connection.
-_SAFE = frozenset({b"GET", b"HEAD", b"OPTIONS"})
+_SAFE_METHODS = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 
 DONE = Failure(ConnectionDone())
 
@@ -115,8 +116,8 @@ class HTTPConnection:
     The protocol of one connection, made by L{HTTPFactory}. With HTTP/2, each request has an instance of its own.
 
     A connection goes from open to C{_closing}, C{_ended} and C{_lost}. Each of these flags implies those before it.
-    They and C{_half_closed} are never reset. C{paused}, C{_yielded}, C{_reading} and C{_serving} change in both
-    directions.
+    They and C{_half_closed} are never reset. C{paused}, C{_waits_for_turn}, C{_reading} and C{_serving} change in
+    both directions.
 
     Methods with a parameter C{out} append the bytes of responses to that list, and their caller writes them all at
     once.
@@ -133,12 +134,12 @@ class HTTPConnection:
     @ivar _reader: the parser, which also buffers the received bytes that are not parsed yet. It keeps a request's body
         in memory, or writes it to a I{sink} such as a temporary file.
     @ivar _queue: the requests whose responses are not sent yet, the oldest first.
-    @ivar _stream: the response body that is being sent in pieces, or None. It is unrelated to the streams of HTTP/2.
-    @ivar _timing: the factory's timeout that now runs for this connection, or None. Only one runs at a time.
+    @ivar _body: the response body that is being sent in pieces, or None.
+    @ivar _timeout: the factory's timeout that now runs for this connection, or None. Only one runs at a time.
     @ivar _sink_ready: the Deferred of a busy sink that this connection waits for, or None.
-    @ivar _lingered: the number of bytes that were dropped while closing. If it is not 0, the client may still be
-        sending.
-    @ivar _yielded: whether the connection waits for a later turn to continue.
+    @ivar _dropped_bytes: the number of bytes that were dropped while closing. If it is not 0, the client may still
+        be sending.
+    @ivar _waits_for_turn: whether the connection waits for a later turn to continue.
     @ivar _reading: whether the transport reads from the client. L{_set_reading} pauses and resumes that.
     @ivar _serving: whether L{_serve} is running.
     @ivar _closing: whether the connection accepts no more requests.
@@ -148,19 +149,19 @@ class HTTPConnection:
     """
 
     __slots__ = (
+        "_body",
         "_closing",
+        "_dropped_bytes",
         "_ended",
         "_half_closed",
-        "_lingered",
         "_lost",
         "_queue",
         "_reader",
         "_reading",
         "_serving",
         "_sink_ready",
-        "_stream",
-        "_timing",
-        "_yielded",
+        "_timeout",
+        "_waits_for_turn",
         "factory",
         "host",
         "http2_stream",
@@ -182,14 +183,14 @@ class HTTPConnection:
         self.transport: IStreamTransport = None  # type: ignore[assignment]  # it is used only while connected
         self._reader = RequestReader(client, factory.rules)
         self._queue: list[_Slot] = []
-        self._stream: Streaming | None = None
-        self._yielded = False  # it waits for its next turn
-        self._timing: Deadlines[HTTPConnection] | None = None
+        self._body: Streaming | None = None
+        self._waits_for_turn = False
+        self._timeout: Deadlines[HTTPConnection] | None = None
         self._sink_ready: Deferred[None] | None = None
-        self._lingered = 0
-        self._closing = False  # no more requests are read
-        self._ended = False  # nothing more is written
-        self._half_closed = False  # the client has closed its sending side
+        self._dropped_bytes = 0
+        self._closing = False
+        self._ended = False
+        self._half_closed = False
         self._lost = False
         self.paused = False
         self._reading = True
@@ -227,10 +228,10 @@ class HTTPConnection:
         A closing connection drops the bytes, and aborts if the client sends more than L{LINGER_BYTES_MAX} of them.
         """
         if self._closing:
-            self._lingered += len(data)
-            if self._lingered > LINGER_BYTES_MAX:
+            self._dropped_bytes += len(data)
+            if self._dropped_bytes > LINGER_BYTES_MAX:
                 self.transport.abortConnection()
-        elif self._reading and not (self._queue and self._is_queue_full()) and self._stream is None:
+        elif self._reading and not (self._queue and self._is_queue_full()) and self._body is None:
             self._serve(data)
         else:
             self._reader.hold(data)
@@ -249,7 +250,7 @@ class HTTPConnection:
         # Report the waiting requests to `gone_clients`, and abort if it wants all of them dropped.
         if self._queue and self._abort_if_abandoned(self._report_closed(self._recheck_abandoned)):
             return
-        if self._queue or self._stream is not None:
+        if self._queue or self._body is not None:
             self._set_deadline(self.factory.half_closed)
             # Let the factory abort this connection if it needs room for a new one. That is not allowed while requests
             # are still unparsed: one of them may release a lock, and must not be lost.
@@ -290,7 +291,7 @@ class HTTPConnection:
 
         @param are_abandoned: whether the client has closed, and C{factory.gone_clients} wants the whole queue dropped.
         """
-        if not (are_abandoned and self._reader.empty and self._stream is None):
+        if not (are_abandoned and self._reader.empty and self._body is None):
             return False
         self._closing = self._ended = True
         self._drop_queue()
@@ -308,13 +309,13 @@ class HTTPConnection:
         if self._lost:
             return
         self._lost = self._closing = self._ended = True
-        if self._timing is not None:
-            self._timing.stop(self)
-        stream, self._stream = self._stream, None
+        if self._timeout is not None:
+            self._timeout.stop(self)
+        body, self._body = self._body, None
         self.transport = self.http2_stream = None  # type: ignore[assignment]
         self._reader.abandon()
-        if stream is not None:
-            stream.close()
+        if body is not None:
+            body.close()
         # Report the unfinished requests to `gone_clients`, which counts them to detect an overload. After a half-close,
         # readConnectionLost has done that already, and they must not be counted twice.
         if self._queue and not self._half_closed:
@@ -353,8 +354,7 @@ class HTTPConnection:
         reader = self._reader
         factory = self.factory
         out: list[bytes] = []
-        # What is left of the share of this turn, counted in requests.
-        left = TURN_REQUESTS_MAX
+        requests_left = TURN_REQUESTS_MAX
         # An HTTP/2 stream calls the application too, but holds the response back until there is memory for it.
         respond = factory.application if self.http2_stream is None else self.http2_stream.respond
         self._serving = True
@@ -366,7 +366,7 @@ class HTTPConnection:
                 except Exception:  # any error: a failed request must not affect others
                     response = factory.failed(request, Failure())
                 # The common case needs no queue: the response is ready, and no earlier one is outstanding.
-                if response.__class__ is HTTPResponse and not self._queue and self._stream is None:
+                if response.__class__ is HTTPResponse and not self._queue and self._body is None:
                     self._add_response(request, response, out)
                 else:
                     self._queue_response(request, response)
@@ -375,9 +375,9 @@ class HTTPConnection:
                 if reader.empty or self._closing:
                     break
                 # A large request or response counts as several requests.
-                left -= 1 + (len(request.target) + len(request.body)) // PARSED_BYTES
-                left -= len(out[-1]) // REQUEST_BYTES if out else 0
-                if left <= 0 or self.paused or self._stream is not None or self._is_queue_full():
+                requests_left -= 1 + (len(request.target) + len(request.body)) // PARSED_BYTES
+                requests_left -= len(out[-1]) // REQUEST_BYTES if out else 0
+                if requests_left <= 0 or self.paused or self._body is not None or self._is_queue_full():
                     break
                 request = reader.next()
         except RequestUnreadable as error:
@@ -389,7 +389,7 @@ class HTTPConnection:
         if out:
             self.transport.write(out[0] if len(out) == 1 else b"".join(out))
         if not reader.empty or self._needs_decision():
-            self._decide_next_step(turn_over=left <= 0)
+            self._decide_next_step(turn_over=requests_left <= 0)
 
     def _needs_decision(self) -> bool:
         """
@@ -397,8 +397,8 @@ class HTTPConnection:
         sent in pieces, either side is closing, or reading is paused. An idle connection can skip that call.
         """
         return (
-            self._timing is not None
-            or self._stream is not None
+            self._timeout is not None
+            or self._body is not None
             or self._closing
             or self._half_closed
             or not self._reading
@@ -414,7 +414,7 @@ class HTTPConnection:
         if self._lost:
             return
         reader, factory = self._reader, self.factory
-        if self._stream is not None:
+        if self._body is not None:
             # Send more of the current body. No further request is served before its end.
             self._end_request_deadline()
             self._set_reading()
@@ -434,7 +434,7 @@ class HTTPConnection:
         elif reader.waiting is not None:
             # The sink of a request's body is busy.
             self._wait_for_sink()
-        elif not self._queue and not self.paused and not self._yielded:
+        elif not self._queue and not self.paused and not self._waits_for_turn:
             if self._half_closed:
                 # Every complete request has its response, and the client can send no more.
                 self._closing = True
@@ -449,7 +449,7 @@ class HTTPConnection:
             # The time limit for a head runs from its first byte, that for a body from its last received byte.
             if reader.in_body:
                 self._set_deadline(factory.slow_bodies)
-            elif self._timing is not factory.slow_heads:
+            elif self._timeout is not factory.slow_heads:
                 self._set_deadline(factory.slow_heads)
         else:
             self._end_request_deadline()
@@ -461,7 +461,7 @@ class HTTPConnection:
         C{handshaking} is such a limit too, since it lasts beyond the TLS handshake until the first request.
         """
         factory = self.factory
-        if self._timing in (factory.slow_heads, factory.slow_bodies, factory.handshaking):
+        if self._timeout in (factory.slow_heads, factory.slow_bodies, factory.handshaking):
             self._set_deadline(None)
 
     def _wait_for_sink(self) -> None:
@@ -486,13 +486,13 @@ class HTTPConnection:
 
     def _set_reading(self) -> None:
         """Pause or resume reading from the transport, depending on whether more data can be accepted now."""
-        busy = self._stream is not None or self._is_queue_full()
+        busy = self._body is not None or self._is_queue_full()
         # A closing connection reads in order to drop the input, so that the client gets no reset. A busy one reads
         # ahead in order to notice a disconnect, until the parser holds AHEAD_BYTES_MAX unparsed bytes. While `waiting`
         # is set, the sink of a request's body can take no more.
         should_read = self._closing or (
             not self.paused
-            and not self._yielded
+            and not self._waits_for_turn
             and self._reader.waiting is None
             and (not busy or self._reader.held < AHEAD_BYTES_MAX)
         )
@@ -514,7 +514,7 @@ class HTTPConnection:
         queue = self._queue
         if not queue:
             return False
-        if queue[-1].response is None and queue[-1].request.method not in _SAFE:
+        if queue[-1].response is None and queue[-1].request.method not in _SAFE_METHODS:
             return True
         # A single request never fills the queue, however large its body is.
         if len(queue) < 2:
@@ -527,14 +527,14 @@ class HTTPConnection:
 
     def wait_for_turn(self) -> None:
         """Stop reading, and ask the factory to call L{take_turn} in a later turn, after the other connections."""
-        if not self._yielded:
-            self._yielded = True
+        if not self._waits_for_turn:
+            self._waits_for_turn = True
             self.factory.queue_for_turn(self)
             self._set_reading()
 
     def take_turn(self) -> None:
         """Continue to send and serve. The factory calls this when a connection that has yielded gets its next turn."""
-        self._yielded = False
+        self._waits_for_turn = False
         if not self._lost:
             self._advance()
 
@@ -544,9 +544,9 @@ class HTTPConnection:
 
         @param deadlines: one of the factory's timeouts, such as C{factory.unread}, or None for no timeout.
         """
-        if self._timing is not None and self._timing is not deadlines:
-            self._timing.stop(self)
-        self._timing = deadlines
+        if self._timeout is not None and self._timeout is not deadlines:
+            self._timeout.stop(self)
+        self._timeout = deadlines
         if deadlines is not None:
             deadlines.start(self, self.factory.clock.seconds())
 
@@ -555,19 +555,19 @@ class HTTPConnection:
         Close the connection because its current timeout has expired. A request that arrives too slowly gets status 408
         first.
         """
-        factory, timing = self.factory, self._timing
-        self._timing = None
-        if timing is factory.slow_heads or timing is factory.slow_bodies:
-            self.refuse_unreadable(RequestUnreadable(408))
-        elif timing is factory.lingering:
+        factory, timeout = self.factory, self._timeout
+        self._timeout = None
+        if timeout is factory.slow_heads or timeout is factory.slow_bodies:
+            self.refuse_unreadable(RequestUnreadable(_REQUEST_TIMEOUT))
+        elif timeout is factory.lingering:
             self.transport.loseConnection()
-        elif timing is factory.unread and self.http2_stream is not None and self.http2_stream.is_being_read():
+        elif timeout is factory.unread and self.http2_stream is not None and self.http2_stream.is_being_read():
             # The client does read, but this HTTP/2 stream shares the connection with others. Give it more time.
-            self._set_deadline(timing)
+            self._set_deadline(timeout)
         else:
             # The timeout is `handshaking`, `half_closed` or `unread`. Only the last is logged, and not for an HTTP/2
             # stream that has sent its whole response and only waits for the rest of its request.
-            if timing is factory.unread and not (self.http2_stream is not None and self.http2_stream.is_lingering):
+            if timeout is factory.unread and not (self.http2_stream is not None and self.http2_stream.is_lingering):
                 factory.log_unread(self.host, self._reader.client)
             self.transport.abortConnection()
 
@@ -623,7 +623,7 @@ class HTTPConnection:
         Move the ready responses at the front of the queue to C{out}. Stop after one whose body is sent in pieces, since
         later responses must wait for its end.
         """
-        while self._queue and (response := self._queue[0].response) is not None and self._stream is None:
+        while self._queue and (response := self._queue[0].response) is not None and self._body is None:
             self._add_response(self._queue.pop(0).request, response, out)
 
     def _drop_queue(self) -> None:
@@ -644,19 +644,19 @@ class HTTPConnection:
         Continue the connection's work: send more of the body that is being sent in pieces, then the responses that are
         ready and next in order, and then serve further requests if that is possible.
         """
-        current_body = self._stream
+        current_body = self._body
         if current_body is not None:
             is_complete = current_body.send()
             if not is_complete:
                 return
-            self._stream = None
+            self._body = None
         out: list[bytes] = []
         self._add_ready_responses(out)
         if out:
             self.transport.write(b"".join(out))
         # Let other connections run first (rule 4) if one of these responses has started a new body in pieces, or if
         # such a body has just ended and more requests follow.
-        if self._stream is not None or (current_body is not None and not self._closing and not self._reader.empty):
+        if self._body is not None or (current_body is not None and not self._closing and not self._reader.empty):
             self.wait_for_turn()
         elif self._closing or self._reader.empty or self.paused or self._is_queue_full():
             # No further request can be served now, but the connection may have to close or to change its timeout.
@@ -668,13 +668,13 @@ class HTTPConnection:
     def _add_response(self, request: Request, response: HTTPResponse, out: list[bytes]) -> None:
         """
         Add a response's bytes to C{out}. If its body is large or is not a C{bytes} object, add only the status line and
-        headers, and set C{_stream} to send the body in pieces.
+        headers, and set C{_body} to send the body in pieces.
         """
         factory = self.factory
         # The prefix is the status line with the Date header, which the factory caches.
         prefix = factory.prefixes.get(response.status) or factory.prefix(response.status)
-        # HTTP/1.1 (version 11) keeps a connection open by default, and needs no Connection header for that.
-        if request.version == 11 and request.keep_alive and not response.close and not self._closing:
+        # HTTP/1.1 keeps a connection open by default, and needs no Connection header for that.
+        if request.version == HTTP_1_1 and request.keep_alive and not response.close and not self._closing:
             connection = b""
         else:
             connection = self._connection_header(request, response)
@@ -682,7 +682,7 @@ class HTTPConnection:
         # The limit is lower with HTTP/2, where one client can have thousands of responses in memory.
         whole_bytes_max = WHOLE_STREAM_BODY_BYTES_MAX if self.is_stream else WHOLE_BODY_BYTES_MAX
         if body.__class__ is bytes and len(body) <= whole_bytes_max:
-            if not body and response.status in _NO_BODY:  # 204 and 304 get no Content-Length
+            if not body and response.status in _STATUSES_WITHOUT_BODY:  # these get no Content-Length
                 out.append(b"%b%b%b\r\n" % (prefix, response.head, connection))
             else:
                 out.append(
@@ -696,19 +696,19 @@ class HTTPConnection:
                     )
                 )
             return
-        # `stream.framing` is the header line that says where the body ends: Content-Length, Transfer-Encoding, or none.
+        # `pieces.framing` is the header line that says where the body ends: Content-Length, Transfer-Encoding, or none.
         # Only HTTP/1.1 has chunked bodies.
-        stream = Streaming(self, response, may_chunk=request.version == 11 and not self.is_stream)
-        if not stream.framing and not self.is_stream:  # only the end of the connection marks the end of the body
+        pieces = Streaming(self, response, may_chunk=request.version == HTTP_1_1 and not self.is_stream)
+        if not pieces.framing and not self.is_stream:  # only the end of the connection marks the end of the body
             connection = b"Connection: close\r\n"
             self._closing = True
             # If the body is cut short, the client must see a reset. A normal close would look like its end.
             reset_if_cut(self.transport)
-        out.append(b"%b%b%b%b\r\n" % (prefix, response.head, connection, stream.framing))
+        out.append(b"%b%b%b%b\r\n" % (prefix, response.head, connection, pieces.framing))
         if request.method == b"HEAD":
-            stream.close()
+            pieces.close()
         else:
-            self._stream = stream
+            self._body = pieces
 
     def _connection_header(self, request: Request, response: HTTPResponse) -> bytes:
         """
@@ -722,8 +722,8 @@ class HTTPConnection:
         if not self._queue and (response.close or self._closing or not request.keep_alive):
             self._closing = True
             return b"Connection: close\r\n"
-        # HTTP/1.0 (version 10) keeps a connection open only with this header.
-        return b"Connection: keep-alive\r\n" if request.version == 10 else b""
+        # HTTP/1.0 keeps a connection open only with this header.
+        return b"Connection: keep-alive\r\n" if request.version == HTTP_1_0 else b""
 
     # ---- closing ----
 
@@ -738,13 +738,13 @@ class HTTPConnection:
         self._reader.abandon()
         if request is None:
             # The form of a response depends on its request, so use a placeholder in HTTP/1.1.
-            request = Request(method=b"GET", target=b"", headers={}, client="", version=11, keep_alive=False)
-        if self._queue or self._stream is not None:
+            request = Request(method=b"GET", target=b"", headers={}, client="", version=HTTP_1_1, keep_alive=False)
+        if self._queue or self._body is not None:
             self._queue.append(_Slot(request, response))
         else:
             self._add_response(request, response, out)
         # Any value but 0 makes the connection linger before it closes.
-        self._lingered = 1  # the client may still be sending
+        self._dropped_bytes = 1  # the client may still be sending
 
     def close_soon(self) -> None:
         """
@@ -758,7 +758,7 @@ class HTTPConnection:
             self._reader.make_last()
             return
         self._closing = True
-        if not self._queue and self._stream is None:
+        if not self._queue and self._body is None:
             self._finish()
 
     def cut_off(self) -> None:
@@ -766,7 +766,7 @@ class HTTPConnection:
         Abort the connection in the middle of a response. That is the only way to show the client that the response is
         incomplete.
         """
-        self._stream = None
+        self._body = None
         self._closing = self._ended = True
         self.transport.abortConnection()
 
@@ -784,7 +784,7 @@ class HTTPConnection:
         transport.unregisterProducer()
         # Linger if the client may still be sending: close only the sending side, and drop further input. A transport
         # with TLS (INegotiated) waits for the client's close by itself, and an HTTP/2 stream closes no socket.
-        if self._lingered and not (self._half_closed or self.is_stream) and not INegotiated.providedBy(transport):
+        if self._dropped_bytes and not (self._half_closed or self.is_stream) and not INegotiated.providedBy(transport):
             self._set_deadline(self.factory.lingering)
             # Look at the class, because a wrapping transport forwards unknown attributes to the transport below it. A
             # half-close there would overtake the data that the wrapper still holds.

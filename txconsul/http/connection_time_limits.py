@@ -85,7 +85,7 @@ class _Limited(HTTPConnection):
         if self._lost:
             return
         limits = self._limits
-        responding = self._queue[0] if self._queue else self._stream
+        responding = self._queue[0] if self._queue else self._body
         if responding is not None:
             limit = limits.writing
         else:
@@ -103,7 +103,7 @@ class _Limited(HTTPConnection):
 
     def on_write_timeout(self) -> None:
         """The response is not ready or not sent in time. Only the first is not the client's fault."""
-        if self._queue and self._stream is None:
+        if self._queue and self._body is None:
             self._limits.entrance.requests += 1
             self._limits.entrance.failed(SETTING, "http_config.write_timeout has ended a request before its response")
         self.abort()

@@ -28,7 +28,16 @@ from msgspec import Struct
 
 from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.http.body_reader import CHUNKED, BodyReader
-from txconsul.http.request import BodyRefused, BodySink, BodyTooLarge, Head, Request, RequestUnreadable
+from txconsul.http.request import (
+    HTTP_1_0,
+    HTTP_1_1,
+    BodyRefused,
+    BodySink,
+    BodyTooLarge,
+    Head,
+    Request,
+    RequestUnreadable,
+)
 
 #: Consul's C{http_config.max_header_bytes} if it is unset, 0 or negative: Go's DefaultMaxHeaderBytes.
 HEADER_BYTES_MAX_DEFAULT = 1 << 20
@@ -89,7 +98,7 @@ class HeaderBlock(Struct, gc=False):
     length: int = 0
     flags: int = 0
     lines: int = 0
-    version: int = 11
+    version: int = HTTP_1_1
     keep_alive: bool = True
     has_body: bool = False
     prepared: Any = None
@@ -510,7 +519,7 @@ class RequestReader:
         length = block.length
         if length == 0:  # the request has an Expect header, but no body
             return request
-        if length == CHUNKED and request.version == 10:
+        if length == CHUNKED and request.version == HTTP_1_0:
             raise RequestUnreadable(400, "a chunked body in HTTP/1.0")
         try:
             limit, request.sink = self._rules.take_body(request)
@@ -536,7 +545,7 @@ class RequestReader:
             # No byte of the body has arrived yet, so the client may be waiting for "100 Continue".
             self.empty = False
             self._at = 0
-            self.expecting = bool(block.flags & _EXPECT_CONTINUE) and request.version == 11
+            self.expecting = bool(block.flags & _EXPECT_CONTINUE) and request.version == HTTP_1_1
         return self._continue_body(request)
 
     def _skip(self, at: int) -> None:

@@ -14,6 +14,9 @@ from txconsul.errors import PeerMisbehaved, TooLarge
 if TYPE_CHECKING:
     from txconsul.http.parser import HeaderBlock
 
+#: The values of C{Request.version}.
+HTTP_1_0, HTTP_1_1 = 10, 11
+
 
 class BodySink(typing.Protocol):
     """Stores a large body outside the memory, such as in a temporary file."""
@@ -65,7 +68,7 @@ class Request(Struct, gc=False):
     target: bytes
     headers: dict[bytes, bytes]
     client: str
-    version: int = 11
+    version: int = HTTP_1_1
     keep_alive: bool = True
     body: bytes = b""
     sink: Any = None

@@ -205,7 +205,7 @@ class Link(ABC):
         self.active = 0
         self._pool = pool
         self.is_ready = False
-        self._over = False
+        self._has_ended = False
         self.is_retired = False
         #: It is retired only while it is stalled, and stays open without calls: a late response is a measurement.
         self._is_set_aside = False
@@ -256,14 +256,14 @@ class Link(ABC):
             self._watch()
         if self.is_ready:
             self._transmit(pending_call)
-        elif self._over:
+        elif self._has_ended:
             pending_call.fail(ServerUnreachable(self._problem))
         else:
             self._waiting.add(pending_call)
 
     def retire(self) -> None:
         """Accept no new calls, and close after the last pending one."""
-        if self._over or (self.is_retired and not self._is_set_aside):
+        if self._has_ended or (self.is_retired and not self._is_set_aside):
             return
         self.is_retired, self._is_set_aside = True, False
         self._pool.mark_retired(self)
@@ -272,7 +272,7 @@ class Link(ABC):
 
     def _replace(self) -> None:
         """Move all calls to a new connection, except those that were sent and will soon end."""
-        if self._over:
+        if self._has_ended:
             return
         blocking = [one for one in (self._sent_calls() if self.is_ready else ()) if one.blocks]
         self.set_aside(resends=True)
@@ -288,7 +288,7 @@ class Link(ABC):
 
     def close(self, why: str = "") -> None:
         """Close the connection now; pending calls fail. @param why: the problem, if there is one."""
-        if self._over:
+        if self._has_ended:
             return
         if self._connecting is not None and not self.is_ready:
             self._connecting.cancel()
@@ -299,7 +299,7 @@ class Link(ABC):
 
     def watch_during(self, operation: Deferred[Any]) -> Deferred[Any]:
         """See L{ConnectionPool.watch_during<txconsul.rpc.pool.ConnectionPool.watch_during>}."""
-        if self._over:
+        if self._has_ended:
             return operation
         if not self._is_watched:
             self._watch()
@@ -307,12 +307,15 @@ class Link(ABC):
 
     def probe(self) -> None:
         """Send a ping now, unless one is on its way."""
-        if not self._over:
+        if not self._has_ended:
             self._is_watched = True
             self._silence.probe()
 
-    def is_behind(self) -> bool:
-        """Whether another link to the server has got further since this one's ping."""
+    def is_server_heard_elsewhere(self) -> bool:
+        """
+        Return whether the server has responded on another link since this link's ping. If this link has no TCP
+        connection yet, it is enough that another link has got one since then.
+        """
         since = self._silence.pinged_at
         return any(
             other.received_at > since or (self._connected_at == -inf and other._connected_at > since)
@@ -326,7 +329,7 @@ class Link(ABC):
 
         @param resends: its calls that were not sent go to a new link to the same server. Otherwise they fail.
         """
-        if not self.is_retired and not self._over:
+        if not self.is_retired and not self._has_ended:
             self.is_retired = self._is_set_aside = True
             self._pool.mark_retired(self)
         for pending_call in self._waiting.take():
@@ -427,7 +430,7 @@ class Link(ABC):
         since, self._connected_at = max(self._opened_at, self._connected_at), self._pool.clock.seconds()
         if is_handshake:
             self._handshake_at = self._connected_at
-        if self._connected_at - since > LATE_SECONDS and self._silence.is_waiting and not self._over:
+        if self._connected_at - since > LATE_SECONDS and self._silence.is_waiting and not self._has_ended:
             self._monitor.on_round_trip(self, self._connected_at - since)
         self._silence.on_progress()
 
@@ -451,7 +454,7 @@ class Link(ABC):
         self._end(problem)
 
     def _on_ready(self) -> None:
-        if self._over:
+        if self._has_ended:
             return
         self.is_ready = True
         if self._silence.pinged_at >= self._opened_at:
@@ -470,7 +473,7 @@ class Link(ABC):
     def _on_idle(self) -> None:
         if self.is_retired:
             self._close_if_unused()
-        elif not self._over:
+        elif not self._has_ended:
             self._idle_alarm.start(self._pool.idle_seconds)
 
     def _check_idle(self) -> None:
@@ -491,9 +494,9 @@ class Link(ABC):
 
     def _end(self, problem: str) -> None:
         was_stalled = self._silence.stage is Stage.STALLED
-        if not self._over:
+        if not self._has_ended:
             self._silence.close()
-        self._over = self._is_watched = True
+        self._has_ended = self._is_watched = True
         self._last_call = self._receiver.on_next_data = None
         self._problem = problem
         self.is_ready = False

@@ -215,7 +215,7 @@ class ServerMonitor:
     def on_stalled(self, link: Link) -> None:
         peer = link.peer
         server = self._router.find(peer.datacenter, peer.address)
-        is_silent = not link.is_behind()
+        is_silent = not link.is_server_heard_elsewhere()
         if is_silent and server is not None and not self._router.is_suspected(server):
             self._suspect(server, peer)
             for other in self._pool.links_to(peer) if self._is_remote(peer) else ():

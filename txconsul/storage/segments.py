@@ -64,6 +64,7 @@ TAIL_BYTES_MAX = 8 * 1024 * 1024
 _SLICE_ENTRIES_MAX = 1024
 #: A segment is this many times as large as its reserve.
 _RESERVE_RATIO = 16
+_SALT_BYTES = 8
 
 
 class _Flight(msgspec.Struct):
@@ -428,7 +429,7 @@ class SegmentLog:
             path = os.path.join(self._directory, segment_name(sequence))
             # A large batch gets a larger segment. BATCHES_FROM is the space for the segment's header.
             capacity = max(self._segment_bytes, BATCHES_FROM + size + self._reserve_bytes)
-            segment = Segment(path, sequence, self._salt(8), capacity)  # 8 random bytes for its checksums
+            segment = Segment(path, sequence, self._salt(_SALT_BYTES), capacity)
             # The header records where the previous segment ends, so that recovery notices if that is cut short.
             previous_end = 0 if active is None else active.end
             header = encode_segment_header(SegmentHeader(sequence, segment.salt, self._number + 1, previous_end))

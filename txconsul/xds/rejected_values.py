@@ -28,6 +28,12 @@ _NO_KEYS = b'{"keys":[{"kty":"OKP","crv":"Ed25519","x":"AgAAAAAAAAAAAAAAAAAAAAAA
 #: The numbers of fields of C{JwtProvider}, and of C{DataSource}.
 _LOCAL_JWKS, _FORWARD_PAYLOAD_HEADER = 4, 8
 _FILENAME, _INLINE_STRING = 1, 3
+#: The numbers of the fields of a value, which is an entry of a map or a C{HeaderValue}, and of an C{Any}.
+_NAME, _CONTENT = 1, 2
+_TYPE_URL, _PACKED_MESSAGE = 1, 2
+#: The numbers of fields of C{FilterChain}, of C{FilterChainMatch}, and of C{VirtualHost}.
+_FILTER_CHAIN_MATCH, _SERVER_NAMES = 1, 11
+_HOST_NAME, _DOMAINS = 1, 2
 _VARIABLE = re.compile(r"%(\w+)(?:\(([^()]*)\))?")
 #: A rejection names only one value. After so many rejections, all new values are replaced at once.
 _NAMED_ROUNDS_MAX = 8
@@ -52,7 +58,7 @@ def _provider_without_keys(provider: bytes) -> bytes:
 
 class _ValueType(NamedTuple):
     """
-    The values in one type of resources. Each is a message with its name in field 1, and its content in field 2.
+    The values in one type of resources. Each is a message with a name and a content.
 
     @ivar marker: bytes that each value has.
     @ivar replace: returns the replacement of a content.
@@ -68,26 +74,34 @@ class _ValueType(NamedTuple):
     effect: str
 
 
-_HEADER: _Paths = {1: {}}
+_IN_HTTP_FILTER: _Paths = {4: {b".JwtAuthentication": {1: {}}}}  # typed_config, providers
+_IN_NETWORK_FILTER: _Paths = {4: {b".HttpConnectionManager": {5: _IN_HTTP_FILTER}}}  # typed_config, http_filters
+_IN_LISTENER: _Paths = {3: {3: _IN_NETWORK_FILTER}}  # filter_chains, filters
+
+_ADDED_HEADER: _Paths = {1: {}}  # header
+_IN_WEIGHTED_CLUSTER: _Paths = {4: _ADDED_HEADER, 5: _ADDED_HEADER}
+_IN_ROUTE_ACTION: _Paths = {3: {1: _IN_WEIGHTED_CLUSTER}}  # weighted_clusters, clusters
+_IN_ROUTE: _Paths = {9: _ADDED_HEADER, 10: _ADDED_HEADER, 2: _IN_ROUTE_ACTION}
+_IN_VIRTUAL_HOST: _Paths = {7: _ADDED_HEADER, 10: _ADDED_HEADER, 3: _IN_ROUTE}
+_IN_ROUTE_CONFIGURATION: _Paths = {2: _IN_VIRTUAL_HOST}
+
 _TYPES = {
     LISTENER: _ValueType(
-        # filter_chains, filters, typed_config, http_filters, typed_config, providers
-        paths={3: {3: {4: {b".HttpConnectionManager": {5: {4: {b".JwtAuthentication": {1: {}}}}}}}}},
+        paths=_IN_LISTENER,
         marker=payload_key("").encode(),
         replace=_provider_without_keys,
-        words=lambda value: [f"'{_text(value, 1)}'", _text(value, 2, _LOCAL_JWKS, _FILENAME)],
-        owner=lambda chain: _text(chain, 1, 11).partition(".default.")[0] or "its service",  # the server name
+        words=lambda value: [f"'{_text(value, _NAME)}'", _text(value, _CONTENT, _LOCAL_JWKS, _FILENAME)],
+        owner=lambda chain: _text(chain, _FILTER_CHAIN_MATCH, _SERVER_NAMES).partition(".default.")[0] or "its service",
         effect="Envoy cannot load the jwt-provider {name}, so no token of it is accepted for {owners}",
     ),
     ROUTE: _ValueType(
-        # the added headers of virtual hosts, of their routes, and of weighted clusters
-        paths={2: {7: _HEADER, 10: _HEADER, 3: {9: _HEADER, 10: _HEADER, 2: {3: {1: {4: _HEADER, 5: _HEADER}}}}}},
+        paths=_IN_ROUTE_CONFIGURATION,
         marker=b"%",
         replace=lambda content: b"-",
         words=lambda value: [
-            word for name_and_argument in _VARIABLE.findall(_text(value, 2)) for word in name_and_argument
+            word for name_and_argument in _VARIABLE.findall(_text(value, _CONTENT)) for word in name_and_argument
         ],
-        owner=lambda host: domain if (domain := _text(host, 2)) != "*" else _text(host, 1),
+        owner=lambda host: domain if (domain := _text(host, _DOMAINS)) != "*" else _text(host, _HOST_NAME),
         effect='Envoy rejects a variable in the header {name}, so its value is "-" for {owners}',
     ),
 }
@@ -96,9 +110,9 @@ _TYPES = {
 def _rewrite(message: bytes, paths: _Paths, marker: bytes, change: Callable[[bytes], bytes]) -> bytes:
     """Return a message in which a function has changed each value at the ends of the paths."""
     if not paths:
-        return change(message) if marker in _field(message, 2) else message
+        return change(message) if marker in _field(message, _CONTENT) else message
     if isinstance(type_name := next(iter(paths)), bytes):
-        paths = {2: paths[type_name]} if _field(message, 1).endswith(type_name) else {}
+        paths = {_PACKED_MESSAGE: paths[type_name]} if _field(message, _TYPE_URL).endswith(type_name) else {}
     return b"".join(
         delimited(number, _rewrite(inner, paths[number], marker, change))
         if number in paths and marker in inner
@@ -191,7 +205,7 @@ class ValueSearch:
     def problems(self) -> list[str]:
         """Return a sentence for each rejected value. It has names, but no content."""
         return [
-            self._type.effect.format(name=_text(value, 1), owners=", ".join(sorted(self._owners[value])))
+            self._type.effect.format(name=_text(value, _NAME), owners=", ".join(sorted(self._owners[value])))
             for value in sorted(self._rejected)
         ]
 
@@ -225,13 +239,17 @@ class ValueSearch:
         def replace(value: bytes) -> bytes:
             if value not in values:
                 return value
-            return delimited(1, _field(value, 1)) + delimited(2, self._type.replace(_field(value, 2)))
+            return delimited(_NAME, _field(value, _NAME)) + delimited(
+                _CONTENT, self._type.replace(_field(value, _CONTENT))
+            )
 
         if not values:
             return field
-        if field not in self._replaced or self._replaced[field][0] != values:
-            self._replaced[field] = values, _rewrite(field, self._type.paths, self._type.marker, replace)
-        return self._replaced[field][1]
+        replaced_values, rewritten = self._replaced.get(field, (None, b""))
+        if replaced_values != values:
+            rewritten = _rewrite(field, self._type.paths, self._type.marker, replace)
+            self._replaced[field] = values, rewritten
+        return rewritten
 
     def _withheld(self) -> set[bytes]:
         return self._rejected.union(*self._waiting).difference(self._tried)

@@ -72,6 +72,8 @@ WAN_RECONNECT_INTERVAL = 5.0
 LEAVE_PROPAGATE_SECONDS = 3.0
 #: Seconds after which a dead member's name may be used with another address.
 RECLAIM_SECONDS = 30.0
+#: So many characters of the Raft group's ID are announced.
+_GROUP_ID_LENGTH = 13
 
 
 class PoolClosed(TxconsulError):
@@ -169,54 +171,61 @@ class Pools(ReportingMultiService):
             self._unused_keyrings = UnusedKeyrings(directory, own_names, worker or Inline(), files)
             self.listen(self._unused_keyrings.on_event)
         self.wan_rules = WANRules(configuration.datacenter)
-        lan_tags = waiting_replica_tags if is_new_replica else server_tags if configuration.server else client_tags
         self.own_cluster = OwnCluster(configuration.node_name)
-        self.lan = self._pool(
-            lan_network or network,
+        self.lan = self._lan_pool(lan_network or network, is_new_replica=is_new_replica)
+        self.listen(MemberLog(self.lan, "LAN").on_event)
+        self.wan = self._wan_pool(wan_network or network, serves_calls=wan_port_serves_calls)
+        if self.wan is not None:
+            self.listen(MemberLog(self.wan, "WAN").on_event)
+            self._flooding = FloodJoin(self.lan, self.wan, configuration.datacenter, network.clock)
+            self.listen(self._flooding.on_event)
+            self.listen(NewDatacenters(self.wan, configuration.datacenter).on_event)
+
+    def _lan_pool(self, network: INetwork, *, is_new_replica: bool) -> GossipPool:
+        configuration, node_id = self._configuration, self._node_id
+        lan_tags = waiting_replica_tags if is_new_replica else server_tags if configuration.server else client_tags
+        pool = self._pool(
+            network,
             configuration.node_name,
             "local",
             configuration.serf_lan_bind,
             configuration.serf_lan_advertise,
             _settings(configuration.gossip_lan, LAN, configuration.reconnect_timeout),
-            tags=lan_tags(configuration, node_id, build),
+            tags=lan_tags(configuration, node_id, self._build),
             refuse=LANRules(configuration.datacenter, node_id, configuration.node_name).refuse,
-            rejoining=self.own_cluster if keys is None else RejoinRule(),
+            rejoining=self.own_cluster if self._given_keys is None else RejoinRule(),
             allowed=configuration.serf_lan_allowed_cidrs,
         )
         # An agent that restarts during an outage may have no other way to find the servers.
-        self.lan.keeps_failed = lambda member: server_of(member) is not None
-        self.listen(MemberLog(self.lan, "LAN").on_event)
-        self.wan: GossipPool | None = None
-        if (
-            configuration.server
-            and configuration.serf_wan_bind is not None
-            and configuration.serf_wan_advertise is not None
-        ):
-            sources = [block["source_datacenter"].lower() for block in configuration.kv_replication]
-            wan_tags = server_tags(configuration, node_id, build, wan=True)
-            if wan_port_serves_calls:
-                wan_tags["port"] = str(configuration.serf_wan_advertise.port)
-            self.wan = self._pool(
-                wan_network or network,
-                wan_name_of(configuration.node_name, configuration.datacenter),
-                "remote",
-                configuration.serf_wan_bind,
-                configuration.serf_wan_advertise,
-                msgspec.structs.replace(
-                    _settings(configuration.gossip_wan, WAN, configuration.reconnect_timeout_wan),
-                    reconnect_interval=WAN_RECONNECT_INTERVAL,
-                ),
-                tags=wan_tags,
-                refuse=self.wan_rules.refuse,
-                rejoining=OwnFederation(configuration.datacenter, [configuration.primary_datacenter, *sources]),
-                allowed=configuration.serf_wan_allowed_cidrs,
-                # Bandwidth between datacenters is expensive, and there are few members. SinglePort relies on it too.
-                compress=True,
-            )
-            self.listen(MemberLog(self.wan, "WAN").on_event)
-            self._flooding = FloodJoin(self.lan, self.wan, configuration.datacenter, network.clock)
-            self.listen(self._flooding.on_event)
-            self.listen(NewDatacenters(self.wan, configuration.datacenter).on_event)
+        pool.keeps_failed = lambda member: server_of(member) is not None
+        return pool
+
+    def _wan_pool(self, network: INetwork, *, serves_calls: bool) -> GossipPool | None:
+        """Create the WAN pool, or return None if this agent is a client or has no WAN port."""
+        configuration = self._configuration
+        if not configuration.server or configuration.serf_wan_bind is None or configuration.serf_wan_advertise is None:
+            return None
+        sources = [block["source_datacenter"].lower() for block in configuration.kv_replication]
+        wan_tags = server_tags(configuration, self._node_id, self._build, wan=True)
+        if serves_calls:
+            wan_tags["port"] = str(configuration.serf_wan_advertise.port)
+        return self._pool(
+            network,
+            wan_name_of(configuration.node_name, configuration.datacenter),
+            "remote",
+            configuration.serf_wan_bind,
+            configuration.serf_wan_advertise,
+            msgspec.structs.replace(
+                _settings(configuration.gossip_wan, WAN, configuration.reconnect_timeout_wan),
+                reconnect_interval=WAN_RECONNECT_INTERVAL,
+            ),
+            tags=wan_tags,
+            refuse=self.wan_rules.refuse,
+            rejoining=OwnFederation(configuration.datacenter, [configuration.primary_datacenter, *sources]),
+            allowed=configuration.serf_wan_allowed_cidrs,
+            # Bandwidth between datacenters is expensive, and there are few members. SinglePort relies on it too.
+            compress=True,
+        )
 
     def _pool(
         self,
@@ -451,7 +460,7 @@ class Pools(ReportingMultiService):
     def announce_group(self, id: str) -> None:
         """Add the ID of this server's Raft group to its tags. It is part of the build, so that it has Consul's tags."""
         if all(pool is None or pool.node is None or not pool.node.is_leaving for pool in (self.lan, self.wan)):
-            self._group_suffix = GROUP_MARK + id[:13]
+            self._group_suffix = GROUP_MARK + id[:_GROUP_ID_LENGTH]
             self.add_tags({})
 
     def set_lan_tag(self, name: str, value: str) -> None:

@@ -207,7 +207,7 @@ class Watches:
     """
     All watches of one store.
 
-    A watch is I{due} when a write has touched one of its keys. L{_finish} then unregisters it and calls its callback.
+    A watch is I{due} when a write has touched one of its keys. L{_unregister_and_call} then unregisters it and calls its callback.
 
     @ivar _by_key: the watches of each watch key, except those of prefixes. A value is a single L{Wait} or, for several,
         a dict that serves as an ordered set. Most keys have one watch, which so needs no container.
@@ -218,7 +218,6 @@ class Watches:
 
     def __init__(self) -> None:
         self._by_key: dict[Key, _Waiters] = {}
-        #: length of a prefix -> prefix -> watches
         self._by_prefix: dict[int, dict[bytes, _Waiters]] = {}
 
     def wait(self, keys: Iterable[Key], callback: Callable[[], object]) -> Wait:
@@ -245,31 +244,29 @@ class Watches:
         """Cancel a watch. This has no effect if it has already been called or cancelled."""
         # Unregistering is not enough: the watch may already be in a list of watches that are about to be called.
         wait.callback = _do_nothing
-        self._leave(wait)
+        self._unregister(wait)
 
-    def _leave(self, wait: Wait) -> None:
+    def _unregister(self, wait: Wait) -> None:
         """
         Unregister a watch from all its keys, and empty C{wait.keys} to mark it as ended. A prefix length without
         watches is removed, since each write to the KV store looks up every length.
-
-        The C{_leave} that is called here is the module's function, which removes the watch from one dictionary.
         """
         for key in wait.keys:
             kind, name = key
             if kind == _PREFIX:
                 prefixes = self._by_prefix.get(len(name))  # type: ignore[arg-type]
                 if prefixes is not None:
-                    _leave(prefixes, name, wait)
+                    _remove_watch(prefixes, name, wait)
                     if not prefixes:
                         del self._by_prefix[len(name)]  # type: ignore[arg-type]
             else:
-                _leave(self._by_key, key, wait)
+                _remove_watch(self._by_key, key, wait)
         wait.keys = ()
 
     def wake(self, touched: set[Key]) -> None:
         """Call the watches of the keys that a write has touched, and the watches of prefixes of the touched KV keys."""
         if due := self._due_watches(touched):
-            self._finish(due)
+            self._unregister_and_call(due)
 
     def wake_in_steps(self, touched: set[Key]) -> Steps[None] | None:
         """
@@ -282,10 +279,10 @@ class Watches:
         if not due:
             return None
         if len(due) <= WOKEN_AT_ONCE:
-            self._finish(due)
+            self._unregister_and_call(due)
             return None
         rest = iter(due)
-        self._finish([*islice(rest, WOKEN_AT_ONCE)])
+        self._unregister_and_call([*islice(rest, WOKEN_AT_ONCE)])
         return self._call_in_steps(rest)
 
     def _due_watches(self, touched: set[Key]) -> dict[Wait, None]:
@@ -329,7 +326,7 @@ class Watches:
 
     def wake_all(self) -> None:
         """Call all watches, because the whole state was replaced or the agent stops."""
-        self._finish(self._all_watches())
+        self._unregister_and_call(self._all_watches())
 
     def wake_all_in_steps(self) -> Steps[None]:
         """Return a generator that calls the watches that are registered now, a few in each step."""
@@ -341,7 +338,7 @@ class Watches:
         which have no keys any more.
         """
         while some := [*islice(due, WOKEN_AT_ONCE)]:
-            self._finish([wait for wait in some if wait.keys])
+            self._unregister_and_call([wait for wait in some if wait.keys])
             yield
 
     def __bool__(self) -> bool:
@@ -360,13 +357,13 @@ class Watches:
                 _add_watches(due, waiters)
         return due
 
-    def _finish(self, due: Collection[Wait]) -> None:
+    def _unregister_and_call(self, due: Collection[Wait]) -> None:
         """
         Unregister the given watches, and then call their callbacks. All are unregistered before the first callback
         runs, so nothing that a callback does can trigger one of them a second time.
         """
         for wait in due:
-            self._leave(wait)
+            self._unregister(wait)
         for wait in due:
             wait.callback()
 
@@ -385,7 +382,7 @@ def _do_nothing() -> None:
     """Replaces the callback of a cancelled watch."""
 
 
-def _leave(places: dict, name: object, wait: Wait) -> None:  # type: ignore[type-arg]
+def _remove_watch(places: dict, name: object, wait: Wait) -> None:  # type: ignore[type-arg]
     """
     Remove a watch from C{places[name]}, which is a single watch or a dictionary of several. Delete that item if no
     other watch remains in it.
