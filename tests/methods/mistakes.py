@@ -94,8 +94,8 @@ def index_not_looked_at() -> Any:
 
 @mistake("of several who wait for the same, the first is woken")
 def only_one_woken() -> Any:
-    finish = watches.Watches._finish
-    return patch.object(watches.Watches, "_finish", lambda self, due: finish(self, list(due)[:1]))
+    finish = watches.Watches._unregister_and_call
+    return patch.object(watches.Watches, "_unregister_and_call", lambda self, due: finish(self, list(due)[:1]))
 
 
 @mistake("who waits for a prefix without keys sleeps through writes near it")

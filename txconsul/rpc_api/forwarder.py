@@ -154,8 +154,8 @@ class Forwarder:
         self._on_old_response = on_old_response
         self._router = router
         self._peer_of = peer_of
-        #: The last server that was called, and its peer.
-        self._last: tuple[RoutableServer, Peer] | None = None
+        self._last_server: RoutableServer | None = None
+        self._last_peer: Peer
         self.leader_address = leader_address
         self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str, bool], Deferred[Any]]] = {}
         if snapshots is not None:
@@ -221,9 +221,9 @@ class Forwarder:
         is an RPC call: in txconsul's own encoding if the server supports it (C{framed}), and otherwise in Consul's. A
         call to a silent server of another datacenter may fail with L{CallStalled}.
         """
-        if self._last is None or self._last[0] is not server:
-            self._last = server, self._peer_of(server)
-        peer, framed = self._last[1], FEATURE in server.flags
+        if self._last_server is not server:
+            self._last_server, self._last_peer = server, self._peer_of(server)
+        peer, framed = self._last_peer, FEATURE in server.flags
         rpc_method = CALLED.get(method)
         if rpc_method is None:  # the method is not an RPC call, but may save or restore a snapshot
             snapshot_call = self._snapshot_calls.get(method)
@@ -277,10 +277,10 @@ class Forwarder:
         another datacenter, the caller gets the L{CallStalled}, and can try another server.
 
         @param decode: decodes the reply if it still comes.
-        @param arguments: what C{decode} gets after the reply's body. The first two are the L{RPCMethod} and the
-            request.
+        @param arguments: what C{decode} gets after the reply's body.
         """
-        error, method, request = failure.value, arguments[0].name, arguments[1]
+        rpc_method, request, _ = arguments
+        error, method = failure.value, rpc_method.name
         if not isinstance(error, CallStalled):
             return self._on_failure(failure, server, method, request)
         late_reply = error.response
@@ -398,9 +398,8 @@ class Forwarder:
         router = self._router
         if where is _SERVER:
             # There is an alternative if the usual server has failed to pass such a request on.
-            if router.alternatives and (
-                alternative := router.alternatives.get(self.failover.destination(method, request))
-            ):
+            alternatives = router.alternatives
+            if alternatives and (alternative := alternatives.get(self.failover.destination(method, request))):
                 return alternative
             # reader() prefers a server that can serve the read from its own state, and local() prefers a voter.
             return router.reader(request.options.allow_stale) if METHODS[method].reads_state else router.local()

@@ -90,6 +90,11 @@ class _Flight(msgspec.Struct):
     offsets: Sequence[int] = ()
 
 
+class _OpenSegment(msgspec.Struct):
+    segment: Segment
+    descriptor: int
+
+
 @implementer(IHistoryStore, IReservingLogStore)
 class SegmentLog:
     """
@@ -115,7 +120,7 @@ class SegmentLog:
     @ivar _segment_out_of_space: the segment whose last write has failed for lack of space, or None.
     @ivar _broken: the text of the error after which nothing may be written any more, or None.
     @ivar _closing: the Deferreds that wait for L{close}; None until it is called.
-    @ivar _reading: the segment that is open for reading, and its file descriptor; or None.
+    @ivar _reading: the segment that is open for reading, or None.
     @ivar _close_spare_descriptor: closes a descriptor that the log holds only to give it up before it opens a segment
         for reading. So that open succeeds even at the process's limit of open files; a failed read stops the server.
     @ivar _counts: the counters for the metrics.
@@ -193,7 +198,7 @@ class SegmentLog:
         self._closing: list[Deferred[None]] | None = None
         self._released = False  # whether the files and the thread are closing or closed
         self._thread_has_ended = False
-        self._reading: tuple[Segment, int] | None = None
+        self._reading: _OpenSegment | None = None
         self._close_spare_descriptor: Callable[[], object] = lambda: None
         self._open_spare_descriptor()  # replaces that function, if it can open a descriptor
 
@@ -371,7 +376,7 @@ class SegmentLog:
         """
         if not old:
             return
-        if self._reading is not None and self._reading[0] in old:
+        if self._reading is not None and self._reading.segment in old:
             self._close_read_descriptors()  # closes the segment, and also the spare descriptor
             self._open_spare_descriptor()
         self._counts.head_truncations += sum([len(segment.offsets) for segment in old])
@@ -567,12 +572,12 @@ class SegmentLog:
         index C{high}, at the end of the segment, or after about C{bytes_max} bytes, whichever comes first.
         """
         segment = self._index.find(low)
-        if self._reading is None or self._reading[0] is not segment:
+        if self._reading is None or self._reading.segment is not segment:
             # Close the previously read segment or the spare descriptor, so that a descriptor is free for this open.
             self._close_read_descriptors()
             with DiskErrors(segment.path, is_lost=True):
-                self._reading = segment, self._files.open(segment.path, os.O_RDONLY)
-        return self._locate(low, high, bytes_max).read(self._files, self._reading[1])
+                self._reading = _OpenSegment(segment, self._files.open(segment.path, os.O_RDONLY))
+        return self._locate(low, high, bytes_max).read(self._files, self._reading.descriptor)
 
     def _locate(self, low: int, high: int, bytes_max: int = READ_BYTES_MAX) -> StoredEntries:
         """
@@ -597,7 +602,7 @@ class SegmentLog:
         """Close the spare file descriptor, and the segment file that is open for reading."""
         self._close_spare_descriptor()
         if self._reading is not None:
-            self._files.close(self._reading[1])
+            self._files.close(self._reading.descriptor)
             self._reading = None
 
 

@@ -239,9 +239,8 @@ class ValueSearch:
         def replace(value: bytes) -> bytes:
             if value not in values:
                 return value
-            return delimited(_NAME, _field(value, _NAME)) + delimited(
-                _CONTENT, self._type.replace(_field(value, _CONTENT))
-            )
+            content = self._type.replace(_field(value, _CONTENT))
+            return delimited(_NAME, _field(value, _NAME)) + delimited(_CONTENT, content)
 
         if not values:
             return field

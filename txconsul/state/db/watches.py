@@ -207,7 +207,7 @@ class Watches:
     """
     All watches of one store.
 
-    A watch is I{due} when a write has touched one of its keys. L{_unregister_and_call} then unregisters it and calls its callback.
+    A watch is I{due} when a write has touched one of its keys. It is then unregistered, and its callback is called.
 
     @ivar _by_key: the watches of each watch key, except those of prefixes. A value is a single L{Wait} or, for several,
         a dict that serves as an ordered set. Most keys have one watch, which so needs no container.
