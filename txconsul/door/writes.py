@@ -138,8 +138,8 @@ class _Write(msgspec.Struct, eq=False):
         server, method = self.writes.server, self.method
         if self.retry is not None and self.retry.term is not None:
             self.retry.term.check()  # the leadership may have ended during a long preparation
-        # A number or time that is out of range would crash a follower that runs Consul. Requests that do not come from
-        # another agent were checked when their JSON was decoded.
+        # A number or time that is out of range would crash a follower that runs Consul. This agent's own requests were
+        # checked when their JSON or their URL's parameters were parsed.
         if isinstance(self.context, FromAgent):
             check_integers_and_times(prepared)
         data = encode_command(method.command, prepared)
