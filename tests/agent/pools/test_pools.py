@@ -13,6 +13,7 @@ from typing import Any
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred, fail, inlineCallbacks
 from twisted.internet.task import Clock
+from twisted.logger import Logger, formatEvent
 from twisted.trial.unittest import TestCase
 
 import txconsul.agent.pools.pools
@@ -165,6 +166,17 @@ class PoolsTests(PoolsTestCase):
         error = self.failures.pop().value
         self.assertIsInstance(error, PoolClosed)
         self.assertIn(f"Failed to start the WAN gossip pool at {host}:{port}", str(error))
+
+    @inlineCallbacks
+    def test_logsTransports(self) -> Any:
+        """The start's log names each pool's transport, without its options."""
+        events: list[Any] = []
+        self.patch(Pools, "_log", Logger(observer=events.append))
+        yield self.open("one", transports={"wan": "websocket password=secret"})
+        self.assertEqual(
+            [formatEvent(event).partition(" pool=")[2] for event in events],
+            ["LAN transport=direct", "WAN transport=websocket"],
+        )
 
     @inlineCallbacks
     def test_stoppedAtOnce(self) -> Any:

@@ -310,17 +310,23 @@ class Pools(ReportingMultiService):
         for pool, bound in ((self.lan, configuration.serf_lan_bind), (self.wan, configuration.serf_wan_bind)):
             if pool is None:
                 continue
+            area = "LAN" if pool is self.lan else "WAN"
             try:
                 await pool.open()
             except (TxconsulError, CannotListenError, OSError) as error:
                 await pool.stopService()
-                area = "LAN" if pool is self.lan else "WAN"
                 raise PoolClosed(f"Failed to start the {area} gossip pool at {bound}: {error}") from None
             if not self.running:  # stopped in the meantime
                 await pool.stopService()
                 return
             pool.setServiceParent(self)
-            self._log.info("Started gossip name={name} address={address}", name=pool.name, address=str(bound))
+            self._log.info(
+                "Started gossip name={name} address={address} pool={area} transport={transport}",
+                name=pool.name,
+                address=str(bound),
+                area=area,
+                transport=configuration.transports.choice(area.lower()).name,  # its options may be secrets
+            )
         if self.wan is not None:
             self._flooding.setServiceParent(self)
         self._opened = True
