@@ -6,6 +6,8 @@ import { Sign } from "./cluster_parts.js";
 // In the order in which they are shown.
 const SIGNS = { failed: "critical", unknown: "unknown", ok: "passing" };
 const NODES_MAX = 3;
+// The leader skips its test signature if it has made one recently. A time below this says nothing about signing.
+const SIGNATURE_NS_MIN = 1e6;
 
 const placeOf = (probe) => Object.keys(SIGNS).indexOf(probe.State);
 
@@ -14,7 +16,8 @@ function Result({ probe }) {
   if (probe.State === "failed")
     return dateOf(probe.Since) ? html`fails for <${Elapsed} time=${probe.Since} />` : "fails";
   if (probe.FromTraffic) return "by real requests";
-  return probe.Duration ? briefly(probe.Duration / 1e6) : "works";
+  const isTimed = probe.Name === "sign" ? probe.Duration >= SIGNATURE_NS_MIN : probe.Duration > 0;
+  return isTimed ? briefly(probe.Duration / 1e6) : "works";
 }
 
 function namesOf(nodes) {
