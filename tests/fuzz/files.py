@@ -249,7 +249,7 @@ TARGETS = {
     "raft-log": Target(
         _read_log,
         _log_seeds,
-        ("storage/log_segment_format.py", "storage/recovery.py", "storage/log_index.py", "storage/segment_reading.py"),
+        ("storage/log_segment_format.py", "storage/recovery.py", "storage/log_index.py", "storage/segment_files.py"),
         (Corrupt,),
     ),
     "stored-cache": Target(

@@ -26,7 +26,7 @@ INNER_FUNCTIONS = {
     "dns": "dns.message.read_options",
     "snapshot-archive": "storage.snapshot_archive.decode_meta",
     "snapshot-state": "state.snapshot_restore._restore_registration",
-    "raft-log": "storage.segment_reading.decode_frame",
+    "raft-log": "storage.segment_files.decode_frame",
     "stored-cache": "agent.stored.files.decode_value",
     "json": "codec.json._decode_record",
     "hcl": "language.hcl.values._convert_like",

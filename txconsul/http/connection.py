@@ -421,7 +421,6 @@ class HTTPConnection:
             self._advance()
             return
         if self._closing:
-            # Close only when all queued responses are sent.
             if not self._queue:
                 self._finish()
             else:
@@ -432,7 +431,6 @@ class HTTPConnection:
         if turn_over and not reader.empty:
             self.wait_for_turn()
         elif reader.waiting is not None:
-            # The sink of a request's body is busy.
             self._wait_for_sink()
         elif not self._queue and not self.paused and not self._waits_for_turn:
             if self._half_closed:

@@ -39,7 +39,7 @@ _NAME_LENGTH_MAX = 128
 _RESOLVING = frozenset(method.name for method in (tokens.token, queries.resolve_roles, queries.resolve_policies))
 
 
-class Failover:
+class ServerFailover:
     """
     Chooses other servers for a L{Forwarder<txconsul.rpc_api.forwarder.Forwarder>}, which explains the three times.
 

@@ -8,7 +8,7 @@ on, and the error's attribute C{response} is a Deferred of its later outcome.
 The variable C{framed} says that a server supports txconsul's own (I{typed}) encoding, and its own framing for bodies
 of up to L{BODY_BYTES_MAX}. Other calls use Consul's protocol.
 
-L{Failover} chooses other servers after a failure. Its module defines I{destination} and I{alternative}.
+L{ServerFailover} chooses other servers after a failure. Its module defines I{destination} and I{alternative}.
 
 Source: docs/internals/wire/rpc.md, section 4.
 """
@@ -49,7 +49,7 @@ from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
 from txconsul.rpc_api.bodies import LongReplyForm, RawReply
-from txconsul.rpc_api.failover import Failover
+from txconsul.rpc_api.failover import ServerFailover
 from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
 from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_message, is_without_path
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache, cached_reply
@@ -105,7 +105,6 @@ class Forwarder:
 
     @ivar call_timeout: timeout in seconds for calls that are not blocking queries; it may be changed.
     @ivar results: the last results of reads, which servers need not send again.
-    @ivar failover: chooses other servers after a failure.
     """
 
     def __init__(
@@ -168,7 +167,7 @@ class Forwarder:
         self._do_long = do_long
         budget = budget or Budget()
         self.results = ResultCache(budget, count_rows)
-        self.failover = Failover(router, self._send_to, hold_timeout, default_query_time, max_query_time)
+        self.failover = ServerFailover(router, self._send_to, hold_timeout, default_query_time, max_query_time)
         metrics = metrics or Metrics()
         self._failures = metrics.counter("client.rpc.failed")
         self._cross_dc_calls = metrics.counters("rpc.cross-dc", "datacenter")

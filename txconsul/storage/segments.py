@@ -55,8 +55,7 @@ from txconsul.storage.log_segment_format import (
 )
 from txconsul.storage.recovery import recover, segment_name
 from txconsul.storage.repairs import Repair, repair_now
-from txconsul.storage.segment_reading import READ_BYTES_MAX, StoredEntries, locate, open_and_read
-from txconsul.storage.segment_writer import SegmentWriter
+from txconsul.storage.segment_files import READ_BYTES_MAX, SegmentWriter, StoredEntries, locate, open_and_read
 
 #: The memory limit for the newest entries: enough for a follower that is one second behind under full load.
 TAIL_BYTES_MAX = 8 * 1024 * 1024
@@ -451,8 +450,6 @@ class SegmentLog:
         )
         self._parts, self._lengths, self._cut, self._reserved_count = [], [], None, 0
         self._flight = flight
-        # Without a header, append to the last segment. Otherwise create a segment. If the batch may use the reserve,
-        # it must be stored even on a nearly full disk, so its segment may be smaller than usual.
         writer = self._writer
         work = writer.append if not header else writer.create_any_size if is_reserved else writer.create
         self._worker.run(work, segment, header + data).addCallbacks(self._on_written, self._on_write_failed)

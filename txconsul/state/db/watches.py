@@ -209,9 +209,8 @@ class Watches:
 
     A watch is I{due} when a write has touched one of its keys. It is then unregistered, and its callback is called.
 
-    @ivar _by_key: the watches of each watch key, except those of prefixes. A value is a single L{Wait} or, for several,
-        a dict that serves as an ordered set. Most keys have one watch, which so needs no container.
-    @ivar _by_prefix: the watches of KV prefixes, by the prefix's length and then by the prefix, with the same values.
+    @ivar _by_key: the watches of each watch key, except those of prefixes.
+    @ivar _by_prefix: the watches of KV prefixes, by the prefix's length and then by the prefix.
     """
 
     __slots__ = ("_by_key", "_by_prefix")
