@@ -54,7 +54,6 @@ OPTIONAL = {
     "Load.ask_servers": "it only measures, and the bounds apply without it",
     "Load.cpu_seconds": "it only measures, for the doctor",
     "OwnPort.auto_config": "without it, the request is refused",
-    "pool.keeps_failed": "see GossipPool.keeps_failed",
     "Read.absent": "it declares which results are empty",
     "ServerPort.native_tls": "without it, the connection is refused",
     "SizedCache.is_in_use": "it chooses what is evicted",
