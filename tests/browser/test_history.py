@@ -90,6 +90,19 @@ class HistoryTests(BrowserTestCase):
         self.open(f"dc1/nodes/{diagnosis['Agent']}")
         self.sees("unseen", "not seen since")
 
+    def test_skipped_signature(self) -> None:
+        """A test signature that was skipped has no time, and one that was made has its own."""
+        diagnosis = self.api("GET", "/v1/txconsul/diagnosis")
+        for nanoseconds, text in ((30_000, "works"), (2_500_000, "2.5 ms")):
+            diagnosis["Summary"]["Probes"] = [
+                {"Name": "sign", "Title": "Signs", "State": "ok", "Duration": nanoseconds}
+            ]
+            self.run_first(responding("/diagnosis", diagnosis))
+            self.open("")
+            self.sees("Signs")
+            shown = self.browser.execute_script("return document.querySelector('[data-probe=sign] .detail').innerText")
+            self.assertEqual(shown, text)
+
     def test_faults(self) -> None:
         """Only working probes mean "healthy". A telephone shows a cause first, with its consequences."""
         diagnosis = {**self.api("GET", "/v1/txconsul/diagnosis"), "Findings": [], "NotChecked": [], "Retrying": []}
