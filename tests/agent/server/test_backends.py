@@ -85,6 +85,10 @@ class OtherBackendTests(DirectoryTestCase):
         self.assertEqual(list(self.path.glob("raft/backend*")), [])
 
     def test_everyDirection(self) -> None:
+        """
+        A start with another backend than the one that wrote the data is refused, and the error names the right setting.
+        The data stays readable with the original backend.
+        """
         for old, new in (("default", "one"), ("one", "wal"), ("one", "two")):
             self.path = Path(self.mktemp())
             self.write(old)
@@ -92,7 +96,10 @@ class OtherBackendTests(DirectoryTestCase):
             self.assert_intact(old)
 
     def test_lostMarker(self) -> None:
-        """The plugin's directory is enough to refuse others. Marker and format are written again."""
+        """
+        If the file C{raft/backend} is missing or damaged, other backends are still refused for a plugin's data. A start
+        with that plugin has the data, and writes C{format} and C{raft/backend} again.
+        """
         self.write("one")
         marker = self.path / "raft/backend"
         for content in (None, b"", bytes(50), b"\xff{"):
@@ -106,6 +113,10 @@ class OtherBackendTests(DirectoryTestCase):
             self.assertIn('"one"', marker.read_text())
 
     def test_crashAfterMarker(self) -> None:
+        """
+        After a crash that left only the file with the plugin's name, the default backend is refused. The plugin can
+        write, and the directory gets format 2.
+        """
         self.open("one")
         self.delete("raft/backends")
         (self.path / "format").write_text("1\n")
@@ -114,7 +125,7 @@ class OtherBackendTests(DirectoryTestCase):
         self.assertEqual((self.path / "format").read_text(), "2\n")
 
     def test_onlySnapshots(self) -> None:
-        """Snapshots without any log are no new directory."""
+        """A directory that has snapshots but no log is refused with every backend."""
         self.write("one", snapshot=True)
         self.delete("raft/backend", "raft/backends")
         for name in ("default", "one", "two"):
@@ -123,6 +134,7 @@ class OtherBackendTests(DirectoryTestCase):
         self.assert_refused("one", "backend 'default'")
 
     def test_twoBackends(self) -> None:
+        """A directory with files of two backends is refused with either of them, and the error names both."""
         self.write("one")
         StableStore(str(self.path / "raft/vote")).store(1, "")
         for name in ("default", "one"):
@@ -131,6 +143,7 @@ class OtherBackendTests(DirectoryTestCase):
 
 class LostDataTests(DirectoryTestCase):
     def test_deletedFiles(self) -> None:
+        """A start is refused if a plugin's log or vote was deleted, and the error says which of them is lost."""
         for deleted, lost in (
             (["raft/backends"], "log"),
             (["raft/backends/one/log"], "log"),
@@ -144,11 +157,15 @@ class LostDataTests(DirectoryTestCase):
                 self.assert_refused("one", f"has lost this server's {lost}.")
 
     def test_voteWithoutEntries(self) -> None:
+        """A plugin's stores open again with the stored term and vote although the log has no entries."""
         self.open("one").stable.store(1, "a")
         self.assertEqual(self.open("one").stable.load(), (1, "a"))
 
     def test_logReplacedBySnapshot(self) -> None:
-        """As after peers.json. The log may be empty while the snapshot exists, and until it has entries again."""
+        """
+        A log that was emptied in favor of a snapshot opens without an error. A start is refused if the snapshot is then
+        missing, or if the log is deleted after it has got new entries.
+        """
         log = self.write("one", snapshot=True).log
         log.reset(3)
         self.successResultOf(log.sync())
@@ -173,6 +190,7 @@ class LostDataTests(DirectoryTestCase):
         self.assertEqual((self.successResultOf(synced), self.open("one").log.last), (0, 0))
 
     def test_markerCannotBeWritten(self) -> None:
+        """Syncing an emptied log fails with L{DiskFailed} if the file C{raft/backend} cannot be rewritten."""
         log = self.write("one", snapshot=True).log
         (self.path / "raft/backend.new").mkdir()
         log.reset(3)
@@ -202,6 +220,9 @@ class PluginTests(DirectoryTestCase):
         self.assertEqual([meta.index for meta in snapshots.list()], [3])
 
     def test_broken(self) -> None:
+        """
+        A plugin that raises an exception or returns invalid stores causes a L{PluginError} with its name and the cause.
+        """
         for change, text in (
             (lambda stores: 1 / 0, "ZeroDivisionError"),
             (lambda stores: None, "open returned NoneType"),
@@ -213,6 +234,8 @@ class PluginTests(DirectoryTestCase):
             self.assertIn(text, error)
 
     def test_secretInError(self) -> None:
+        """The password and the query of a URL are hidden in the error of a plugin that rejects its options."""
+
         def validate(options: dict[str, str]) -> None:
             raise ValueError(f"cannot use {options['url']}")
 
@@ -222,6 +245,7 @@ class PluginTests(DirectoryTestCase):
         self.assertIn("cannot use postgres://me:hidden@db/raft?hidden", str(error))
 
     def test_invalidName(self) -> None:
+        """A plugin is refused if its name is a path or the name of a built-in backend."""
         for name in ("../x", "wal"):
             self.assertRaises(PluginError, find_backend, name, {}, [Plugin(name)])
 
@@ -234,10 +258,12 @@ class ConfigurationTests(SynchronousTestCase):
         return validate_configuration(configuration, MemoryReactorClock(), here=False)
 
     def test_options(self) -> None:
+        """The block C{raft_logstore} selects a backend plugin by name and gives it the options."""
         backend = configured_backend(self.validate('backend = "one" options { size = "1" }'))
         self.assertEqual((backend.provider.name, backend.options), ("one", {"size": "1"}))
 
     def test_refused(self) -> None:
+        """An unknown backend, or an option that the backend rejects, is a configuration error that names the cause."""
         for block, text in (
             ('backend = "x"', "unknown Raft backend 'x'; installed: boltdb, default, one, wal"),
             ('backend = "one" options { x = "1" }', "backend 'one' cannot be used: the only option is size"),
@@ -245,6 +271,9 @@ class ConfigurationTests(SynchronousTestCase):
             self.assertIn(text, str(self.assertRaises(ConfigurationError, self.validate, block)))
 
     def test_withoutEffect(self) -> None:
+        """
+        Options for the built-in backend, and a backend in development mode, cause a warning that they have no effect.
+        """
         self.assertIn("options has no effect", str(self.validate('options { x = "1" }').warnings))
         self.assertIn("the log is in memory", str(self.validate('backend = "one"', "-dev").warnings))
 

@@ -44,7 +44,10 @@ class JudgeTests(SynchronousTestCase):
         self.assertEqual(check_servers(3, "dc1", found), Verdict())
 
     def test_begins(self) -> None:
-        """The group contains all servers, also more than expected. Read replicas are left out."""
+        """
+        Two servers and a read replica start no group. With a third server, the group has the three servers without the
+        replica.
+        """
         found = [server("a"), server("b"), server("r", read_replica="1")]
         self.assertEqual(check_servers(3, "dc1", found), Verdict())
         found.append(server("c"))
@@ -94,7 +97,7 @@ class GatheringTests(SynchronousTestCase):
         return fail(answer) if isinstance(answer, Exception) else succeed(answer)
 
     def test_begins(self) -> None:
-        """All servers are there and have no group. All are voters of the new one."""
+        """When all three servers are present and have no group, a group is started once, with all of them as voters."""
         self.gathering.try_bootstrap()
         (configuration,) = self.raft.begun
         self.assertEqual([(one.id, one.address, one.suffrage) for one in configuration.servers], [
@@ -144,7 +147,10 @@ class GatheringTests(SynchronousTestCase):
         self.assertEqual(self.raft.begun, [])
 
     def test_silent(self) -> None:
-        """A server without an answer is asked again, after growing pauses. At last it counts as one without a group."""
+        """
+        A server that does not respond is asked again after doubling pauses. After C{ATTEMPTS} pauses, the group is
+        started anyway.
+        """
         self.groups["b"] = NoKnownServers()
         self.gathering.try_bootstrap()
         for attempt in range(ATTEMPTS):
@@ -160,7 +166,9 @@ class GatheringTests(SynchronousTestCase):
             self.clock.pump([1.0] * 300)
 
     def test_startingWithData(self) -> None:
-        """A server that reads its data does not count as empty, however long that takes."""
+        """
+        No group is started while another server is still reading its data, nor when that server then reports a group.
+        """
         self.waitFor(None, True)
         self.assertEqual(self.raft.begun, [])
 
@@ -172,12 +180,14 @@ class GatheringTests(SynchronousTestCase):
         self.assertEqual(len(self.raft.begun), 1)
 
     def test_failsWhileStarting(self) -> None:
-        """A server that stops responding while it reads its data does not count as empty."""
+        """No group is started if another server stops responding while it reads its data."""
         self.waitFor(None, NoKnownServers())
         self.assertEqual(self.raft.begun, [])
 
     def test_startingServerIsReplaced(self) -> None:
-        """A server that has never finished its start is no obstacle after it has left."""
+        """
+        If a server leaves before it has finished its start, the group is started with the server that replaces it.
+        """
         self.waitFor(None, NoKnownServers())
         self.pool[1:2] = server("b", MemberStatus.LEFT), server("d")
         self.clock.advance(RETRY.first)
@@ -223,7 +233,9 @@ class AskingTests(SynchronousTestCase):
         self.assertIs(self.successResultOf(self.ask("1.21.4:abc", RaftStats())), True)
 
     def test_silentWithGroupID(self) -> None:
-        """A living server that announces a group may have one, although it does not respond."""
+        """
+        The result is C{None}, for unknown, if a living server announces a group ID by gossip but does not respond.
+        """
         self.assertIsNone(self.successResultOf(self.ask(f"{self.OURS}+gid.0123456789abc", NoKnownServers())))
 
     def test_silentWithoutGroupID(self) -> None:

@@ -20,7 +20,7 @@ class PoolTests(SynchronousTestCase):
         self.servers = ServersOfPool(self.pool, None, "dc1", Mock())
 
     def test_suspect(self):
-        """A server is suspect only if SWIM says so."""
+        """A server is reported as suspect only if the gossip protocol's failure detector (SWIM) suspects it."""
         self.pool.core.swim.members = {"a": Mock(state=MemberState.ALIVE), "b": Mock(state=MemberState.SUSPECT)}
         self.assertEqual([one.name for one in self.servers.servers() if one.is_suspect], ["b"])
 

@@ -24,7 +24,10 @@ class UnknownRoleTests(SynchronousTestCase):
         self.assertFalse(self.awaits_role(caught_up=True))
 
     def test_storedRole(self):
-        """Only the state of a secondary ends the wait early."""
+        """
+        A server keeps waiting to learn its role if its stored state has none or that of a primary datacenter, but not
+        if it has that of a secondary.
+        """
         self.assertEqual([self.awaits_role(was_primary=role) for role in (None, True, False)], [True, True, False])
 
     def test_deadline(self):
@@ -48,15 +51,15 @@ class FormerPrimaryTests(LoggingTestCase):
         self.assertEqual(ask(self.demote(initial_management=ROOT), "PUT", "kv/a").status, 200)
 
     def test_otherToken(self):
-        """A former primary leaves tokens that it does not know to the new primary."""
+        """A request with a token that the former primary does not know fails with C{primary-dc-down}."""
         response = ask(self.demote(initial_management=ROOT), "PUT", "kv/a", secret="other")
         self.assertIn("primary-dc-down", response.text)
 
     def test_neverBootstrapped(self):
-        """Without a bootstrap, it has no tokens to keep."""
+        """A former primary whose ACLs were never bootstrapped reports that it has no tokens."""
         self.assertFalse(self.demote().agent.server.context.acl.has_tokens)
 
     def test_noPromotion(self):
-        """The check of a promotion says that it is no secondary yet."""
+        """C{GET /v1/txconsul/promotion} at a former primary says that it does not follow the new primary yet."""
         response = ask(self.demote(initial_management=ROOT), "GET", "txconsul/promotion")
         self.assertIn("dc1 does not follow dc0 yet", response.text)

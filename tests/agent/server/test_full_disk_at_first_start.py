@@ -42,13 +42,16 @@ class FullDiskTests(SynchronousTestCase):
         }
 
     def test_duties(self):
-        """The duties of the leader reach the same results as with space."""
+        """
+        A first leader whose disk is full for five seconds later has the same row counts, metadata and single snapshot
+        archive as one whose disk always had space.
+        """
         expected = self.results(0)
         self.assertEqual(expected["archives"], 1)
         self.assertEqual(self.results(5), expected)
 
     def test_bootstrap(self):
-        """Three servers form their group, although no disk has taken its first entry."""
+        """Three new servers elect no leader while their disks are full, and elect one when there is space."""
         cluster = MemoryCluster(3)
         self.addCleanup(cluster.stop)
         for server in cluster.servers:

@@ -53,7 +53,9 @@ class LastSeenTests(ConfigurationTestCase):
         check_last_seen(self.configuration(hcl='server_rejoin_age_max = "200h"'), 1001 + WEEK)
 
     def test_damaged(self) -> None:
-        """For a damaged file, the time of its last change counts."""
+        """
+        If the file is damaged, its modification time is used to decide whether the server was away longer than a week.
+        """
         path = Path(self.data, "server_metadata.json")
         for content in (b"", b"{", b"{}", b"null", bytes(30), b'{"\xff": 1}', b'{"last_seen_unix": "1"}'):
             path.write_bytes(content)
@@ -62,13 +64,13 @@ class LastSeenTests(ConfigurationTestCase):
             self.assertRaises(AwayTooLong, check_last_seen, self.configuration(), 1001 + WEEK)
 
     def test_nowhere(self) -> None:
-        """Clients, and servers for development, note nothing."""
+        """Client agents and servers in development mode have no last-seen file, and the check lets the latter start."""
         self.assertIsNone(last_seen_file(self.load(f"-data-dir={self.data}")))
         self.assertIsNone(last_seen_file(self.load("-dev")))
         check_last_seen(self.load("-dev"), 0.0)
 
     def test_diskFails(self) -> None:
-        """If the file cannot be written, this is logged, and tried again."""
+        """If the file cannot be written because its directory is missing, it is written at the next interval."""
         clock = Clock()
         path = Path(self.data, "absent", "server_metadata.json")
         service = LastSeen(path, clock.seconds, clock, Inline())

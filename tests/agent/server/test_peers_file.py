@@ -59,7 +59,9 @@ class PeersFileTests(SynchronousTestCase):
             self.assertIn(reason, str(error))
 
     def test_once(self) -> None:
-        """The file is used once. A note that explains it remains."""
+        """
+        After C{peers.json} is marked as used, it is no longer found, and only C{peers.info} is left in the directory.
+        """
         self.assertIsNone(find_peers_file(self.raft))
         self.file.write([PeersFileServer("x", "h:1")])
         found = find_peers_file(self.raft)

@@ -69,7 +69,7 @@ class GroupTests(SynchronousTestCase):
 
     @slow
     def test_movedServer(self) -> None:
-        """A server that starts anew with another address is found by gossip."""
+        """A follower that restarts at another address and joins the gossip pool receives the write that it missed."""
         moved, third = self.others()
         for agent in (moved, third):
             self.join(agent)
@@ -81,7 +81,10 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual(moved.ask("GET", "/v1/kv/a?stale&raw").body, b"1")
 
     def test_standsStill(self) -> None:
-        """A suspended leader is replaced, and accepts no writes afterwards."""
+        """
+        A leader that is paused for ten seconds is replaced. When it resumes, it no longer leads, and has the new
+        leader's write.
+        """
         old = self.leader
         old.pause(10.0)
         self.leader = self.await_leader(old)
@@ -110,7 +113,7 @@ class PortTests(SynchronousTestCase):
     """The port of one server."""
 
     def test_servesCalls(self) -> None:
-        """RPC is served there."""
+        """The server's port answers the RPC C{Status.Leader} with the leader's address."""
         cluster = MemoryCluster().start()
         protocol = self.dial(cluster)
         assert protocol.transport is not None
@@ -128,7 +131,7 @@ class PortTests(SynchronousTestCase):
         self.assertTrue(protocol.closed)
 
     def test_portInUse(self) -> None:
-        """If the port is in use, the failure names the cause."""
+        """Opening a port that is in use reports L{PortClosed} with the address."""
         agent = MemoryCluster().start()["server1"]
         assert agent.agent is not None
         part = agent.agent.delegate

@@ -37,7 +37,7 @@ class ServerTests(SynchronousTestCase):
         self.assertEqual(self.one.get(b"k", allow_stale=True), b"v")
 
     def test_plugIsPulled(self) -> None:
-        """After a crash, all acknowledged writes are there, with the same order of indexes."""
+        """After a crash, a key has its last acknowledged value and the same index as before."""
         for number in range(10):
             self.one.put(b"k", b"%d" % number)
         index = self.one.server.store.kv.get(b"k")[0]
@@ -47,7 +47,7 @@ class ServerTests(SynchronousTestCase):
         self.assertEqual(self.one.server.store.kv.get(b"k")[0], index)
 
     def test_diskIsFull(self) -> None:
-        """A full disk refuses writes and nothing else, and is forgotten when there is room."""
+        """While the disk is full, writes fail with L{DiskFull} and reads work. Writes work again when there is room."""
         self.one.put(b"k", b"1")
         self.one.disk.full = True
         self.assertRaises(DiskFull, self.one.put, b"k", b"2")
@@ -70,7 +70,7 @@ class ServerTests(SynchronousTestCase):
         self.assertEqual(self.one.get(b"k"), b"3")
 
     def test_diskFails(self) -> None:
-        """A disk that fails ends the server, once."""
+        """A write to a failing disk makes the server report exactly one failure."""
         self.one.disk.failing = True
         self.one.server.door.call(
             "KVS.Apply", KVSRequest(datacenter="dc1", op="set", dir_ent=DirEntry(key=b"k")), Context()
@@ -80,7 +80,10 @@ class ServerTests(SynchronousTestCase):
         self.flushLoggedErrors()
 
     def test_lockDelay(self) -> None:
-        """A lock that was released by force has a lock delay, measured by this leader's clock."""
+        """
+        After the session that holds a lock is destroyed, another session gets the lock only when the lock delay of 15
+        seconds has passed.
+        """
         create = SessionRequest(
             datacenter="dc1", op="create", session=Session(node="a", lock_delay=15_000_000_000, behavior="release")
         )
@@ -92,7 +95,10 @@ class ServerTests(SynchronousTestCase):
         self.assertIs(self.one.put(b"lock", b"2", "lock", second), True)
 
     def test_archive(self) -> None:
-        """A state that was saved is restored, and queries that waited are answered."""
+        """
+        Restoring a snapshot brings back a key's old value, also for a blocking query that was waiting. The next write
+        gets a higher index than the one before the restore.
+        """
         self.one.put(b"k", b"old")
         saved = self.one.ask("Snapshot.Save", SnapshotRequest(datacenter="dc1"))
         archive = b"".join(saved.pieces)
@@ -114,7 +120,7 @@ class ServerTests(SynchronousTestCase):
         self.assertEqual(self.one.get(b"k"), b"v")
 
     def test_stops(self) -> None:
-        """Stopping fails what waits and leaves no delayed call of its own behind."""
+        """A stopped server is no longer the leader, and has reported no failure."""
         self.one.put(b"k", b"v")
         stopped = self.one.server.stopService()
         self.one.clock.advance(1)

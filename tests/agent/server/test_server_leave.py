@@ -50,7 +50,9 @@ class DepartingTests(SynchronousTestCase):
         self.successResultOf(Deferred.fromCoroutine(departing.hand_over()))
 
     def test_leader(self) -> None:
-        """A leader has another one lead, and is removed by that one."""
+        """
+        A leader that leaves transfers its leadership, and then waits until it is removed from the Raft configuration.
+        """
         group = Group("a", "b", leads=True)
         departing, clock = self.departing(group)
         self.hand_over(departing)
@@ -63,7 +65,10 @@ class DepartingTests(SynchronousTestCase):
         self.successResultOf(removed)
 
     def test_nobodyTakesOver(self) -> None:
-        """If no server can take over, the leader removes itself. If that fails too, it leaves anyway."""
+        """
+        If the transfer of leadership fails, the leader tries to remove itself. Whether or not that works, it does not
+        wait for its removal.
+        """
         for refused in ({"transfer"}, {"transfer", "remove a"}):
             group = Group("a", "b", leads=True)
             group.refused = refused
@@ -95,7 +100,7 @@ class DepartingTests(SynchronousTestCase):
         self.assertEqual(group.asked, [])
 
     def test_follower(self) -> None:
-        """A follower waits to be removed, but not for ever."""
+        """A follower that leaves waits for its removal for at most C{REMOVAL_SECONDS}, and asks nothing of Raft."""
         group = Group("a", "b")
         departing, clock = self.departing(group)
         self.hand_over(departing)

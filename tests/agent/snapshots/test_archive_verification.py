@@ -61,7 +61,10 @@ class ProofTests(SynchronousTestCase):
         return str(self.assertRaises(VerificationFailed, self.verify, prove))
 
     def test_whole(self) -> None:
-        """Another process finds the same as this one."""
+        """
+        Verifying an intact archive gives its index, its numbers of records and keys, and its size. A separate process
+        gives the same result.
+        """
         found = self.verify()
         self.assertEqual(found, Restored(self.index, found.records, 3, len(self.archive)))
         self.assertGreater(found.records, 10)
@@ -89,7 +92,9 @@ class ProofTests(SynchronousTestCase):
         self.assertEqual(self.why(TrialRestores().verify), self.why())
 
     def test_lost(self) -> None:
-        """A record that is not restored is missed."""
+        """
+        Verification fails if the restore loses a key, and the error has the found and the expected number of records.
+        """
         whole = snapshot_restore.load
 
         def lossy(store: Any, state: Any) -> Any:
@@ -111,7 +116,9 @@ class ProofTests(SynchronousTestCase):
 
     @slow
     def test_killedFirst(self) -> None:
-        """The process that prints its progress has asked Linux to kill it first."""
+        """
+        The verifying process sets its C{oom_score_adj} to 1000, so that Linux kills it first when memory runs out.
+        """
         if not IS_LINUX:
             self.skipTest("only Linux has this rank")
         process = archive_verification._start_process(Trial(subprocess.PIPE, None, Event(), lambda: None))
@@ -155,10 +162,12 @@ class LimitTests(SynchronousTestCase):
         self.assertIn("no longer needed", self.error(self.begin(self.HANGS)))
 
     def test_timeLimit(self) -> None:
+        """A trial restore that keeps making progress fails when it takes longer than C{TRIAL_SECONDS}."""
         self.patch(archive_verification, "TRIAL_SECONDS", 0.05)
         self.assertIn("took longer than", self.error(self.begin(self.ADVANCES)))
 
     def test_stalled(self) -> None:
+        """A trial restore fails when it makes no progress for C{STALLED_SECONDS}."""
         self.patch(archive_verification, "STALLED_SECONDS", 0.05)
         self.assertIn("made no progress", self.error(self.begin(self.HANGS)))
 

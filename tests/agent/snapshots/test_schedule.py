@@ -26,7 +26,10 @@ class NamesTests(SynchronousTestCase):
     """The names of archives."""
 
     def test_sorted(self) -> None:
-        """Names are sorted by time. Those of other programs and datacenters are not known."""
+        """
+        Archive names contain the datacenter and the time, and sort by time. C{times} ignores the files of other
+        programs and datacenters, and those with another ending than the requested one.
+        """
         names = ArchiveNames("dc1")
         own = [names.name(taken) for taken in (0, 9, 1_800_000_000)]
         self.assertEqual(own[0], "consul-dc1-19700101T000000Z.snap")
@@ -85,7 +88,10 @@ class ScheduleTests(SynchronousTestCase):
         return found.count if found.kind == "summary" else found.value
 
     def test_retention(self) -> None:
-        """The newest are kept, and files of others stay. Each can be restored."""
+        """
+        Only the three newest archives are kept, and unrelated files stay. The metrics show the time and size of the
+        newest archive and five snapshots in all. Restoring a kept archive brings back a deleted key.
+        """
         self.begin()
         others = ["consul-1479360073448728784.snap", "consul-dc2-20200101T000000Z.snap", "notes"]
         for name in others:
@@ -122,7 +128,7 @@ class ScheduleTests(SynchronousTestCase):
         self.assertGreaterEqual(self.metric("last_success"), first + 2 * INTERVAL)
 
     def test_newLeader(self) -> None:
-        """The next leader goes on at the same times."""
+        """A new leader takes its first snapshot one interval after the last snapshot of the former leader."""
         self.begin(3)
         (first,) = self.times()
         self.cluster.advance(5)
@@ -139,7 +145,10 @@ class ScheduleTests(SynchronousTestCase):
         self.assertEqual(self.times(), [first, first + INTERVAL])
 
     def test_failures(self) -> None:
-        """A failure has its cause in the log, deletes nothing, and is soon followed by the next try."""
+        """
+        When an archive is written truncated, the cause is logged, the failure is counted, and the earlier archives
+        stay. Once writing works again, a retry stores the snapshot before the next interval.
+        """
         self.begin()
         self.cluster.advance(2 * INTERVAL)
         before = self.times()
@@ -188,7 +197,10 @@ class ScheduleTests(SynchronousTestCase):
         self.patch(Directory, "put", limited)
 
     def test_fullDisk(self) -> None:
-        """The archives beyond C{retain}, and what a killed server has left, make room for the next one."""
+        """
+        On a full disk, the archives beyond the three to retain and an unverified leftover are deleted, and the next
+        snapshot is stored.
+        """
         self.begin()
         (first,) = self.times()
         for taken in range(1, 5):
@@ -209,7 +221,10 @@ class ScheduleTests(SynchronousTestCase):
         self.assertEqual(self.times(), [1, 2, first])
 
     def test_laterFileStays(self) -> None:
-        """An unverified file that is newer than the leader's own attempt may be the next leader's."""
+        """
+        An unverified file with a later time than the leader's own snapshot is not deleted, since it may be the next
+        leader's.
+        """
         self.begin()
         later = self.touch(self.times()[0] + INTERVAL + 1, ".unproven")
         self.cluster.advance(INTERVAL)
@@ -223,7 +238,10 @@ class ScheduleTests(SynchronousTestCase):
         self.assertEqual((times[True], math.isnan(times[False])), (0, True))
 
     def test_missingDirectory(self) -> None:
-        """Each server starts and names the directory. None creates it."""
+        """
+        If one destination directory is missing, each server logs a warning that names it, and none creates it. The
+        other destination gets its snapshot.
+        """
         missing = os.path.abspath(self.mktemp())
         with capturedLogs() as events:
             self.begin(3, backup_destinations={"local_storage": [{"path": missing}]})
@@ -231,7 +249,10 @@ class ScheduleTests(SynchronousTestCase):
         self.assertEqual((warned, os.path.exists(missing), len(self.times())), ([missing] * 3, False, 1))
 
     def test_clockSetBack(self) -> None:
-        """A snapshot with a time in the future does not stop the schedule, and is not taken for the newest one."""
+        """
+        After the clock is set back by a day, snapshots are still taken, and each is dated one second after the one
+        before.
+        """
         self.begin()
         (first,) = self.times()
         for server in self.cluster.servers:
@@ -244,7 +265,7 @@ class StoppedTests(TestCase):
     """A real server that is stopped while it proves an archive."""
 
     async def test_deleted(self) -> None:
-        """The unfinished file is deleted."""
+        """Stopping a server while it verifies an archive deletes the unverified file."""
 
         def prove(_: object, trial: Trial) -> Restored:
             self.assertTrue(trial.stopped.wait(DEADLINE_SECONDS))

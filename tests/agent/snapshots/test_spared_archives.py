@@ -60,20 +60,20 @@ class SparedTests(SynchronousTestCase):
         self.assertEqual([self.replace_lost_cluster()], self.earlier_names())
 
     def test_logged(self):
-        """The log names it once."""
+        """The archive that is kept as the lost cluster's last backup is named in the log exactly once."""
         with capturedLogs() as events:
             last = self.replace_lost_cluster()
         self.assertEqual([event["name"] for event in events if "last backup" in event["log_format"]], [last])
 
     def test_nextLeader(self):
-        """The next leader spares the same archive."""
+        """The lost cluster's last archive is still kept after the new cluster's leader has changed."""
         last = self.replace_lost_cluster(3)
         self.cluster.leader().kill()
         self.cluster.advance(INTERVAL)
         self.assertEqual(self.earlier_names(), [last])
 
     def test_secondEmptyCluster(self):
-        """A further new cluster spares it too, and the archive of the cluster before."""
+        """A third cluster keeps the last archives of both clusters before it."""
         self.replace_lost_cluster()
         before = self.names()
         self.found()
@@ -94,7 +94,7 @@ class SparedTests(SynchronousTestCase):
         self.assertEqual(self.earlier_names(), before)
 
     def test_damaged(self):
-        """A damaged archive is spared like any other, and does not stop the snapshots."""
+        """The newest of the earlier archives is kept even if it is damaged, and new snapshots are still taken."""
         names = [ArchiveNames("dc1").name(taken) for taken in (1, 2)]
         for name in names:
             (self.path / name).write_bytes(b"no archive")
@@ -102,18 +102,18 @@ class SparedTests(SynchronousTestCase):
         self.assertEqual(self.earlier_names(), names[1:])
 
     def test_restored(self):
-        """After its restore, it counts like any other."""
+        """Once the lost cluster's last archive is restored, it is deleted like any other old archive."""
         archive = (self.path / self.replace_lost_cluster()).read_bytes()
         self.assertEqual(self.cluster.leader().ask("PUT", "/v1/snapshot", archive).status, 200)
         self.assertEqual(self.earlier_names(), [])
 
     def test_deleted(self):
-        """No other archive takes the place of a deleted one."""
+        """If the lost cluster's last archive is deleted by hand, no other old archive is kept in its place."""
         (self.path / self.replace_lost_cluster()).unlink()
         self.assertEqual(self.earlier_names(), [])
 
     def test_restart(self):
-        """A cluster spares none of its own archives."""
+        """A restarted cluster keeps none of its own earlier archives beyond the one to retain."""
         self.found()
         (server,) = self.cluster.servers
         server.kill()
@@ -121,13 +121,13 @@ class SparedTests(SynchronousTestCase):
         self.assertEqual(self.earlier_names(), [])
 
     def test_upgrade(self):
-        """A cluster that an earlier release has founded spares nothing."""
+        """A cluster that an earlier release has founded does not keep the lost cluster's last archive."""
         self.patch(leader_duties, "origin", lambda *arguments, takes_snapshots: origin(*arguments))
         self.replace_lost_cluster()
         self.assertEqual(self.earlier_names(), [])
 
     def test_withoutSchedule(self):
-        """A cluster without scheduled snapshots has no record."""
+        """A cluster without scheduled snapshots stores no list of spared archives in its metadata."""
         with MemoryCluster() as cluster:
             self.assertNotIn(SPARED_KEY, cluster.leader().agent.context.store.tables.metadata.rows)
 
@@ -189,7 +189,10 @@ class RestoreTests(SynchronousTestCase):
         return [[kind(one) for one in sorted(path.iterdir())] for path in self.paths]
 
     def test_atOnce(self):
-        """An archive of the restored state is taken at once, and replaces the others."""
+        """
+        After the lost cluster's archive is restored, a new archive is taken at once and replaces all others in both
+        directories.
+        """
         self.found()
         self.restore(self.archive)
         self.assertEqual(self.contents(), [["restored"], ["restored"]])
@@ -213,7 +216,10 @@ class RestoreTests(SynchronousTestCase):
 
     @slow
     def test_election(self):
-        """The next leader keeps it too, and takes only the archive that is missing."""
+        """
+        A new leader keeps the lost cluster's archive in a directory that fails. When that directory works again, only
+        it gets a new archive.
+        """
         self.found(3)
         self.failing.add(self.paths[1])
         self.restore(self.archive)
@@ -239,14 +245,17 @@ class RestoreTests(SynchronousTestCase):
         self.assertEqual(os.listdir(self.paths[0]), [newest])
 
     def test_otherSnapshot(self):
-        """The restore of another snapshot releases nothing, and causes no archive."""
+        """Restoring another snapshot than the lost cluster's archive neither deletes nor adds an archive."""
         self.found()
         before = sorted(os.listdir(self.paths[0]))
         self.restore(self.other)
         self.assertEqual(sorted(os.listdir(self.paths[0])), before)
 
     def test_otherSnapshotAfterwards(self):
-        """An archive of a later restore does not release the spared one."""
+        """
+        The lost cluster's archive stays if another snapshot is restored before the first restore's state could be
+        archived.
+        """
         self.found()
         self.failing.update(self.paths)
         self.restore(self.archive)
@@ -281,7 +290,10 @@ class RestoreTests(SynchronousTestCase):
 
 class RecordTests(SynchronousTestCase):
     def test_furtherDestination(self):
-        """Another destination is read if its newest archive is older than the cluster's own, and not yet spared."""
+        """
+        C{must_add} is true only for an archive that is older than the cluster's own archives (from time 10) and not yet
+        spared (5). Time 0 gives false.
+        """
         leader = RoleLeader().with_metadata(SPARED_KEY, '{"own_since": 10, "spared": [5]}')
         spared = spared_archives.SparedArchives(leader.context)
         self.assertEqual([newest for newest in (0, 5, 9, 10) if spared.must_add(newest)], [9])

@@ -66,7 +66,11 @@ class CrashTests(GroupTestCase):
         return group, words
 
     def test_restore(self) -> None:
-        """The server goes on with the snapshot. The steps of the warning bring the earlier data back."""
+        """
+        After a crash during a restore, the server starts with the restored snapshot and sets its old log aside. If the
+        copy in C{raft.set-aside*} is renamed back to C{raft} and C{raft-progress} is deleted, the server starts with
+        the earlier data.
+        """
         for backend in (MANY_SEGMENTS, PLUGIN):
             group, words = self.crashed_during_restore(backend)
             path = group.paths[0]
@@ -93,14 +97,20 @@ class CrashTests(GroupTestCase):
             self.assertEqual(warnings.codes, ())
 
     def test_snapshotTakenOutAgain(self) -> None:
-        """The error names the copy."""
+        """
+        A start is refused if the restored snapshot is deleted after the old log was set aside. The error names the
+        folder with that log.
+        """
         group, _ = self.crashed_during_restore(ONE_SEGMENT)
         group.run(1)
         shutil.rmtree(snapshots(group.paths[0])[0])
         self.assert_refused(group.paths[0], "raft.set-aside-")
 
     def test_leadersSnapshot(self) -> None:
-        """The follower has an older log, and the leader's snapshot."""
+        """
+        A follower with an old log and a newer snapshot is refused while its vote file has too low a term. With the
+        current vote file, it starts with all data and sets the old log aside.
+        """
         group = self.group(size=3)
         group.run(5)
         behind = group.copy("behind")
@@ -112,7 +122,10 @@ class CrashTests(GroupTestCase):
         self.assertEqual(len([*behind.glob("raft.set-aside*")]), 1)
 
     def test_recovery(self) -> None:
-        """A recovery by peers.json is repeated, also with a new ID. Nothing is set aside."""
+        """
+        A server with a new ID starts with all data after a recovery by C{peers.json}, also if the recovery crashed
+        after writing its snapshot. No log is set aside.
+        """
         group = self.group()
         group.run(5, snapshot_after=2)
         path = group.paths[0]
@@ -128,7 +141,10 @@ class CrashTests(GroupTestCase):
 
 class ForeignFilesTests(GroupTestCase):
     def test_sameID(self) -> None:
-        """Two single servers have the same configured ID. The snapshot ends within the log, or after it."""
+        """
+        A snapshot from another cluster is refused even if the server there has the same ID, whether the snapshot ends
+        within the log (5 writes) or after it (20). Once the snapshot is deleted, the server starts with its own data.
+        """
         for writes, reason in ((5, "ends with another entry"), (20, "the log lacks its entry")):
             own, other = self.group(), self.group("two", ids_of="own")
             own.run(10)
@@ -149,6 +165,7 @@ class ForeignFilesTests(GroupTestCase):
         self.assert_refused(own.paths[0], "has the later committed entry")
 
     def test_logWithSameID(self) -> None:
+        """A log file from another cluster is refused even if the server there has the same ID."""
         own, other = self.group(), self.group("two", ids_of="own")
         for group in (own, other):
             group.run(10)
@@ -174,7 +191,10 @@ class ForeignFilesTests(GroupTestCase):
         self.assert_refused(path, "the vote is older")
 
     def test_refusalRepairsNothing(self) -> None:
-        """All that a crash or a damaged disk has left stays until a start is accepted."""
+        """
+        A start that is refused for a wrong node ID changes no file. With the right ID, the next start has all data, and
+        repairs or removes the damaged files.
+        """
         group = self.group()
         group.run(5, snapshot_after=2)
         path = group.paths[0]
@@ -221,7 +241,10 @@ class ReplacedServersTests(GroupTestCase):
                     self.assertEqual(start(former, MANY_SEGMENTS), (group.words, True), (size, name))
 
     def test_crashWhileReturning(self) -> None:
-        """A removed server is added again, and crashes when it has stored the snapshot of the new servers."""
+        """
+        A removed server starts with the snapshot of the servers that replaced it, as after a crash while it was added
+        again. The snapshot is refused while it has the file C{last-entry}, which only its writer has.
+        """
         group = self.group(size=2)
         group.run(2)
         removed = group.copy("removed")
@@ -237,7 +260,10 @@ class ReplacedServersTests(GroupTestCase):
 
 class IntendedChangesTests(GroupTestCase):
     def test_configuredID(self) -> None:
-        """Another node_id is accepted, also at the next start."""
+        """
+        A server accepts a configured node ID that differs from its stored one. The next start has all data, but the
+        server is not a member of its Raft group.
+        """
         group = self.group(size=3)
         group.run(1)
         with accepted(group.paths[0], ONE_SEGMENT, NEW_ID):

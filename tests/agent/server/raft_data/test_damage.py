@@ -119,9 +119,11 @@ class DamageTests(SynchronousTestCase):
         return wrong
 
     def test_single(self) -> None:
+        """No damage to a Raft file lets a single server start with other data than it has acknowledged."""
         self.assertEqual(self.wrong_results(1, MANY_SEGMENTS), set())
 
     def test_oneOfThree(self) -> None:
+        """No damage to a Raft file lets one of three servers start with other data than it has acknowledged."""
         self.assertEqual(self.wrong_results(3, ONE_SEGMENT), set())
 
     def test_groupIDs(self) -> None:
@@ -129,10 +131,15 @@ class DamageTests(SynchronousTestCase):
         self.assertEqual(self.wrong_results(3, ONE_SEGMENT, has_id=True), set())
 
     def test_plugin(self) -> None:
+        """
+        No damage to a Raft file lets a server with a storage plugin start with other data than it has acknowledged.
+        """
         self.assertEqual(self.wrong_results(1, PLUGIN), set())
 
     def test_killedWithoutSnapshots(self) -> None:
-        """The older copy is from before the last start."""
+        """
+        No damage to a Raft file lets a killed server without snapshots start with other data than it has acknowledged.
+        """
         self.assertEqual(self.wrong_results(1, ONE_SEGMENT, has_snapshots=False, killed=True), set())
 
     def test_formerRelease(self) -> None:

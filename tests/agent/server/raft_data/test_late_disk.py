@@ -96,7 +96,10 @@ class LateDiskTests(SynchronousTestCase):
         self.assertRaises(DiskFailed, self.stores.named_files.write, "secure/ca.pem", b"new")
 
     def test_copy(self):
-        """A copy with the group ID that the server has learned since its start loses its vote."""
+        """
+        If a copy replaces the data directory of a running server, the server's next vote renames the copy's vote file
+        to C{vote.stale}.
+        """
         self.open(OTHER_ID, "new")
         shutil.copytree(self.path.rename(self.below), self.path)
         self.stores.stable.store(2, "b")

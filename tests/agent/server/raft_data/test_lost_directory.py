@@ -47,7 +47,10 @@ class LostDirectoryTests(SynchronousTestCase):
         self.write(group, 1)
 
     def test_deleted(self):
-        """The servers go on. Whatever they have stored since, a later start is refused, even with a configured ID."""
+        """
+        Servers whose data directories are deleted keep acknowledging writes. Whatever they have stored since, a later
+        start is refused as corrupt, even with a configured ID.
+        """
         for size, steps in (
             (1, "segments"),
             (1, "snapshot"),
