@@ -47,14 +47,20 @@ class EarlyCloseTests(SynchronousTestCase):
         self.relay.handshakeCompleted()
 
     def test_closing(self) -> None:
-        """The program gets the data of a connection that is being closed."""
+        """
+        If the caller's connection is closing when the proxy reaches the program, the program still gets the caller's
+        data, and its connection is then closed.
+        """
         self.relay.dataReceived(b"hello")
         self.caller.loseConnection()
         self.connecting.callback(self.onward)
         self.assertEqual((self.program.value(), self.program.disconnecting), (b"hello", True))
 
     def test_closed(self) -> None:
-        """The program gets the data of a connection that has ended."""
+        """
+        If the caller's connection has ended before the proxy reaches the program, the program still gets the caller's
+        data, and its connection is then closed.
+        """
         self.relay.dataReceived(b"hello")
         self.relay.connectionLost()
         self.connecting.callback(self.onward)
@@ -69,6 +75,9 @@ class EarlyCloseTests(SynchronousTestCase):
         self.assertEqual(self.released, [self.caller])
 
     def test_withoutData(self) -> None:
-        """Without data, the attempt is cancelled."""
+        """
+        If the caller disconnects without sending data, the attempt to connect to the program is cancelled, and the
+        caller's connection is released.
+        """
         self.relay.connectionLost()
         self.assertEqual((self.connecting.called, self.released), (True, [self.caller]))

@@ -33,13 +33,13 @@ class UpstreamTests(SynchronousTestCase):
             self.assertEqual(read_upstream(text), upstream)
 
     def test_refused(self) -> None:
-        """An invalid upstream is named."""
+        """L{read_upstream} raises L{InvalidRequest} for invalid text, and the message quotes that text."""
         for text in ("", "db", "db:", "db:x", "db:0", "db:70000", ":80", "db.other:80", f"db:{'9' * 300}"):
             self.assertIn(repr(text), str(self.assertRaises(InvalidRequest, read_upstream, text)))
 
     @given(st.text())
     def test_anything(self, text: str) -> None:
-        """Any text is either valid or refused."""
+        """For any text, L{read_upstream} either returns an upstream with a name or raises L{InvalidRequest}."""
         with contextlib.suppress(InvalidRequest):
             self.assertTrue(read_upstream(text).name)
 
@@ -48,12 +48,18 @@ class ServiceTests(SynchronousTestCase):
     """The settings of a registration."""
 
     def test_defaults(self) -> None:
-        """A typical sidecar."""
+        """
+        A sidecar's registration without options gives settings with the service's name, a listener on the sidecar's
+        port that forwards to the local service, and no problems.
+        """
         public = Public("", 21000, ("127.0.0.1", 80))
         self.assertEqual(read_service(registration()), (BuiltinProxySettings("web", public), []))
 
     def test_all(self) -> None:
-        """All settings."""
+        """
+        L{read_service} reads the timeouts of a registration, converted from milliseconds to seconds, and its upstreams,
+        which may be services or prepared queries.
+        """
         config = {"local_connect_timeout_ms": 500, "handshake_timeout_ms": 2000}
         rows = [
             {"DestinationName": "db", "LocalBindPort": 81, "Config": {"connect_timeout_ms": 700}},
@@ -80,7 +86,10 @@ class ServiceTests(SynchronousTestCase):
         self.assertEqual(settings, BuiltinProxySettings("web", None, (UpstreamPort("d", 80),)))
 
     def test_invalidValues(self) -> None:
-        """An invalid value costs its setting, or its upstream."""
+        """
+        An upstream with an invalid port is left out, while an invalid timeout or connection limit keeps its default.
+        Each of the three is reported as a problem.
+        """
         rows = [
             {"DestinationName": "a", "LocalBindPort": 70000},
             {"DestinationName": "b", "LocalBindPort": 80, "Config": {"connect_timeout_ms": "soon"}},
@@ -101,14 +110,18 @@ class ServiceTests(SynchronousTestCase):
 
     def test_ownListener(self) -> None:
         """
-        An Envoy configuration may contain restrictions that this proxy does not support, so it refuses all connections.
+        A registration with its own Envoy listener gets no public listener, and a problem says so. The Envoy
+        configuration may contain restrictions that this proxy does not support.
         """
         settings, problems = read_service(registration(Config={"Envoy_Public_Listener_JSON": "{}"}))
         self.assertIsNone(settings.public)
         self.assertEqual(problems, ["envoy_public_listener_json is not supported: no incoming connections"])
 
     def test_onlyForEnvoy(self) -> None:
-        """Settings without effect are named. An upstream with a listener of its own stays closed."""
+        """
+        Settings that only Envoy supports are reported as ignored. An upstream with its own Envoy listener is left out,
+        and reported too.
+        """
         rows = [{"DestinationName": "a", "LocalBindPort": 80, "Config": {"envoy_listener_json": "{}"}}]
         config = {"protocol": "http", "local_request_timeout_ms": 5}
         service = registration(Mode="transparent", Expose={"Checks": True}, Config=config, Upstreams=rows)

@@ -90,12 +90,15 @@ class AssessTests(SynchronousTestCase):
         self.assertFalse(health.servers["b"].healthy)
 
     def test_atTheLimits(self) -> None:
-        """Values at the limits are healthy."""
+        """A server is still healthy if its last contact and the lag of its log are exactly at the configured limits."""
         stats = Stats(SETTINGS.last_contact_threshold, LAST.last_term, LAST.last_index - SETTINGS.max_trailing_logs)
         self.assertTrue(look(group("abc"), known("abc"), b=stats).healthy)
 
     def test_stableSince(self) -> None:
-        """A server is stable since its last change of health. Without new statistics, its last ones count."""
+        """
+        C{stable_since} is the time at which a server's health last changed. A server that reports no new statistics
+        keeps its health and that time.
+        """
         health = look(group("ab"), known("ab"), now=1.0)
         health = look(group("ab"), known("ab"), now=5.0, before=health)
         self.assertEqual(health.servers["b"].stable_since, 1.0)
@@ -106,7 +109,10 @@ class AssessTests(SynchronousTestCase):
         self.assertEqual((health.servers["b"].healthy, health.servers["b"].stable_since), (False, 7.0))
 
     def test_unknownToGossip(self) -> None:
-        """A server that gossip does not know has left. Its earlier data stays."""
+        """
+        A server of the group that gossip does not know gets the status C{LEFT}, and keeps the name that it had in the
+        previous assessment.
+        """
         health = look(group("ab"), known("a"))
         self.assertIs(health.servers["b"].known.status, NodeStatus.LEFT)
         health = look(group("ab"), known("a"), before=look(group("ab"), known("ab")))
@@ -124,14 +130,19 @@ class PromotionsTests(SynchronousTestCase):
     """L{promotions} make stable servers voters."""
 
     def test_newGroup(self) -> None:
-        """A new leader promotes every healthy server."""
+        """
+        Right after the first assessment, a healthy non-voter is promoted without waiting, and an unhealthy one is not.
+        """
         health = look(group("a", "bc"), known("abc"), now=0.0, c=Stats())
         self.assertEqual(
             promotions(health, SETTINGS, 0.1), [ServerChange(ChangeKind.ADD_VOTER, "b", "b:8300", "node-b")]
         )
 
     def test_stabilizationTime(self) -> None:
-        """Later, a server must be healthy for the whole stabilization time."""
+        """
+        A non-voter that appears after the first assessment is promoted only when it has been healthy for the
+        stabilization time of 10 seconds.
+        """
         health = look(group("a"), known("a"), now=0.0)
         health = look(group("a", "b"), known("ab"), now=20.0, before=health)
         self.assertEqual(promotions(health, SETTINGS, 29.9), [])
@@ -142,15 +153,17 @@ class AdditionTests(SynchronousTestCase):
     """L{addition} adds a server that gossip has found."""
 
     def test_new(self) -> None:
-        """A new server is a non-voter."""
+        """A server that is not in the group yet is added as a non-voter."""
         self.assertEqual(addition(group("ab"), "c", "c:8300"), [ServerChange(ChangeKind.ADD_NONVOTER, "c", "c:8300")])
 
     def test_member(self) -> None:
-        """For a member there is nothing to do."""
+        """Adding a server that is already in the group with that address needs no change."""
         self.assertEqual(addition(group("ab", "c"), "c", "c:8300"), [])
 
     def test_moved(self) -> None:
-        """A voter with a new address stays a voter."""
+        """
+        A member with a new address is added again with that address: a voter as a voter, a non-voter as a non-voter.
+        """
         self.assertEqual(addition(group("ab", "c"), "b", "x:8300"), [ServerChange(ChangeKind.ADD_VOTER, "b", "x:8300")])
         self.assertEqual(
             addition(group("ab", "c"), "c", "x:8300"), [ServerChange(ChangeKind.ADD_NONVOTER, "c", "x:8300")]
@@ -179,27 +192,30 @@ class MovesTests(SynchronousTestCase):
 
     def test_suffrage(self) -> None:
         """
-        Each server keeps its suffrage. Nothing changes for servers that did not move, and for those that are no
-        members.
+        A voter that has moved stays a voter at its new address, and a non-voter stays a non-voter. Servers that did not
+        move or are not in the group cause no change.
         """
         self.assertEqual(self.find(group("ab", "c"), a="a", b="x", c="y", d="z"), [
             (ChangeKind.ADD_VOTER, "b", "x:8300"), (ChangeKind.ADD_NONVOTER, "c", "y:8300"),
         ])  # fmt: skip
 
     def test_order(self) -> None:
-        """An address must be free before another server gets it."""
+        """
+        If servers move to each other's old addresses, the changes are ordered so that each address is free before it is
+        taken.
+        """
         self.assertEqual([id for _, id, _ in self.find(group("abc"), a="b", b="c", c="x")], ["c", "b", "a"])
 
     def test_ring(self) -> None:
-        """Servers that have swapped their addresses block each other."""
+        """If two servers have swapped their addresses, neither address is updated, because neither is free."""
         self.assertEqual(self.find(group("abc"), a="b", b="a", c="c"), [])
 
     def test_twoAtOneAddress(self) -> None:
-        """Two servers cannot get the same address."""
+        """If gossip reports two servers at one new address, only the first of them is moved there."""
         self.assertEqual([id for _, id, _ in self.find(group("abc"), a="x", b="x", c="c")], ["a"])
 
     def test_failed(self) -> None:
-        """The address of a failed server is not used."""
+        """A server's new address is ignored if gossip reports the server as failed."""
         self.assertEqual(moves(group("ab"), [Known("b", "b", "x:8300", NodeStatus.FAILED)]), [])
 
 
@@ -207,11 +223,14 @@ class RemovalsTests(SynchronousTestCase):
     """L{removals} removes dead servers."""
 
     def test_switchedOff(self) -> None:
-        """Nothing is removed if the operator has disabled this."""
+        """No server is removed if C{cleanup_dead_servers} is off, although gossip knows none of them."""
         self.assertEqual(removals(group("abc"), [], AutopilotSettings(cleanup_dead_servers=False), ()), [])
 
     def test_minority(self) -> None:
-        """At most a minority of the voters is removed at a time, and all dead non-voters."""
+        """
+        Of five voters, only two of the three failed ones are removed at a time, while all dead non-voters are. Failed
+        servers are forced to leave, and a server that gossip does not know is removed directly.
+        """
         changes = removals(group("abcde", "xy"), [*known("ab"), *known("cdex", NodeStatus.FAILED)], SETTINGS, ())
         self.assertEqual([(one.kind, one.id) for one in changes], [
             (ChangeKind.FORCE_LEAVE, "x"),
@@ -222,7 +241,7 @@ class RemovalsTests(SynchronousTestCase):
         self.assertEqual(changes[0].name, "node-x")
 
     def test_minQuorum(self) -> None:
-        """At least C{min_quorum} voters remain."""
+        """A voter that has left is removed only if at least C{min_quorum} voters remain afterwards."""
         found = [*known("abcd"), *known("e", NodeStatus.LEFT)]
         self.assertEqual(removals(group("abcde"), found, AutopilotSettings(min_quorum=5), ()), [])
         self.assertEqual(len(removals(group("abcde"), found, AutopilotSettings(min_quorum=4), ())), 1)

@@ -35,9 +35,15 @@ class BeingRemovedTests(SynchronousTestCase):
         return answer.message.granted
 
     def test_heardUntilCommitted(self) -> None:
-        """Before the commit, c still gets votes: b may be too far behind to know a, and then only c can lead."""
+        """
+        A server grants a pre-vote to c while the removal of c may be uncommitted. The server b may be too far behind,
+        and then only c can lead.
+        """
         self.assertTrue(self.ask(configuration(1, "abc"), configuration(2, "ab")))
 
     def test_notHeardAfterwards(self) -> None:
-        """After another change, the removal was certainly committed, and c gets no votes."""
+        """
+        A server refuses a pre-vote to the removed c once its log has a later configuration, which proves that the
+        removal was committed.
+        """
         self.assertFalse(self.ask(configuration(1, "abc"), configuration(2, "ab"), configuration(3, "abd")))

@@ -41,19 +41,25 @@ class ChangesTests(SynchronousTestCase):
         self.assertEqual(with_nonvoter(staging, "d", "d:1").servers[3].suffrage, Suffrage.NONVOTER)
 
     def test_demote(self) -> None:
-        """A demoted voter keeps its place; the last voter cannot be demoted."""
+        """
+        A demoted voter becomes a non-voter at the same position. Demoting the last voter or an unknown server is
+        refused.
+        """
         self.assertEqual(with_demotion(ABC, "b"), configuration("a", "b?", "c"))
         self.assertRaises(RequestRefused, with_demotion, configuration("a", "b?"), "a")
         self.assertRaises(RequestRefused, with_demotion, ABC, "x")
 
     def test_remove(self) -> None:
-        """Removing an absent server changes nothing; the last voter cannot be removed."""
+        """
+        L{without} removes a server from a configuration, ignores an unknown server, and refuses to remove the last
+        voter.
+        """
         self.assertEqual(without(ABC, "b"), configuration("a", "c"))
         self.assertEqual(without(ABC, "x"), ABC)
         self.assertRaises(RequestRefused, without, configuration("a", "b?"), "a")
 
     def test_check(self) -> None:
-        """Names and addresses must be present and unique."""
+        """L{check} refuses a configuration with an empty or repeated ID or address, and one without servers."""
         for servers in (
             (Server(id="", address="a:1"),),
             (Server(id="a", address=""),),
@@ -81,14 +87,20 @@ class MembershipTests(SynchronousTestCase):
         return made
 
     def test_latest(self) -> None:
-        """The latest configuration in the log is current."""
+        """
+        L{Membership} takes its voters, members and addresses from the latest configuration, even if that is not
+        committed yet.
+        """
         made = self.members()
         self.assertEqual((made.latest_index, made.changing, made.others("a")), (5, True, ["b", "c", "d"]))
         self.assertEqual((made.voters, made.is_voter("d"), "d" in made), (frozenset("abc"), False, True))
         self.assertEqual((made.address("d"), made.address("x")), ("d:8300", ""))
 
     def test_commit(self) -> None:
-        """The commit of the latest configuration is reported once."""
+        """
+        C{commit} returns true only for the call that first reaches the index of the latest configuration. Afterwards no
+        change is in progress.
+        """
         made = self.members()
         self.assertFalse(made.commit(4))
         self.assertTrue(made.commit(5))
@@ -96,21 +108,29 @@ class MembershipTests(SynchronousTestCase):
         self.assertFalse(made.changing)
 
     def test_truncate(self) -> None:
-        """After a truncation, the previous configuration is current again."""
+        """
+        C{truncate} makes the previous configuration current again, and returns true, only if it removes the entry of
+        the latest one.
+        """
         made = self.members()
         self.assertFalse(made.truncate(5))
         self.assertTrue(made.truncate(4))
         self.assertEqual((made.latest, made.changing), (ABC, False))
 
     def test_at(self) -> None:
-        """For a snapshot, the configuration at an index is available; earlier ones are dropped."""
+        """
+        C{at} returns the configuration that was current at a log index, with the index of its entry. Compaction drops
+        the configurations that had been replaced by then.
+        """
         made = self.members()
         self.assertEqual((made.at(4), made.at(9)[0]), ((1, ABC), 5))
         made.compacted(7)
         self.assertEqual(made.at(4)[0], 5)
 
     def test_mayStand(self) -> None:
-        """A server that an uncommitted change removes may still be a candidate, but not after the commit."""
+        """
+        A voter that is being removed may be a candidate until the removal is committed. A non-voter may not be one.
+        """
         made = Membership(ABC, 1)
         made.append(5, configuration("b", "c"))
         self.assertTrue(made.may_stand("a"))
@@ -119,7 +139,10 @@ class MembershipTests(SynchronousTestCase):
         self.assertFalse(self.members().may_stand("d"))
 
     def test_alone(self) -> None:
-        """A server that became the only voter later was not always alone."""
+        """
+        C{was_always_alone} is true for a server that was the only voter from the start, and false for one that became
+        the only voter by a change. A membership without servers is empty.
+        """
         made = Membership(configuration("a", "b?"), 1)
         self.assertTrue(made.was_always_alone("a"))
         made = Membership(configuration("a", "b"), 1)

@@ -44,7 +44,10 @@ class BeginningTests(SynchronousTestCase):
     """New and restarted groups."""
 
     def test_bootstrapIsTheSameEverywhere(self) -> None:
-        """Servers that bootstrap with the same configuration have the same first entry, 1/1, and term 1."""
+        """
+        Two servers that bootstrap with one configuration produce equal output: each stores term 1, and then that
+        configuration as entry 1.
+        """
         cores = [RaftCore(id, log=ListLog(), now=0.0, rng=Random(1), timing=TIMING) for id in "ab"]
         for core in cores:
             core.bootstrap(configuration("a", "b"), 0.0)
@@ -53,7 +56,9 @@ class BeginningTests(SynchronousTestCase):
         self.assertEqual(one[:2], [PersistState(1, ""), Persist(log_of(configuration("a", "b"), (1,)))])
 
     def test_bootstrapOnce(self) -> None:
-        """A server with a configuration cannot bootstrap again."""
+        """
+        Bootstrapping is refused if the server already has a configuration, or if the new configuration has no voter.
+        """
         self.assertRaises(RequestRefused, lone()["a"].bootstrap, configuration("a"), 0.0)
         core = RaftCore("a", log=ListLog(), now=0.0, rng=Random(1), timing=TIMING)
         self.assertRaises(RequestRefused, core.bootstrap, configuration("a?"), 0.0)
@@ -75,7 +80,10 @@ class BeginningTests(SynchronousTestCase):
         self.assertEqual((cluster["a"].role, cluster["a"].commit_index), (Role.LEADER, 3))
 
     def test_newLoneVoterWaits(self) -> None:
-        """A server that became the only voter by a change waits: the old leader may still have a lease."""
+        """
+        A server that became the only voter by a change elects itself only after the lease time, because the old leader
+        may still have a lease.
+        """
         members = (*log_of(configuration("a", "b"), (1,)), *log_of(configuration("b"), (1,)))
         stored = (members[0], Entry(index=2, term=1, type=5, data=members[1].data))
         core = RaftCore("b", log=ListLog(stored), now=0.0, rng=Random(1), timing=TIMING, term=1)
@@ -129,7 +137,10 @@ class CaughtUpTests(SynchronousTestCase):
     """Whether a restarted server has all committed entries."""
 
     def test_follower(self) -> None:
-        """A follower must commit all entries that the leader had, and one of the leader's term."""
+        """
+        A restarted follower has caught up only when it has committed all that the leader has, including an entry of the
+        leader's own term.
+        """
         stored = ListLog(log_of(configuration("a", "b", "c"), (1, 2, 2)))
         core = RaftCore("a", log=stored, now=0.0, rng=Random(1), timing=TIMING, term=2)
         core.receive(AppendEntries(2, "b:8300"), "b", 0.0)
@@ -147,7 +158,10 @@ class CaughtUpTests(SynchronousTestCase):
         self.assertEqual((core.commit_index, core.has_caught_up()), (6, True))
 
     def test_everybody(self) -> None:
-        """A leader has caught up with its first commit, its followers when they learn of it."""
+        """
+        All servers have caught up a second after an election. A follower that restarts has not caught up at first, and
+        has two seconds later.
+        """
         cluster = Cluster.of("a", "b", "c")
         self.assertFalse(cluster["a"].has_caught_up())
         cluster.elect("a")
@@ -163,7 +177,10 @@ class DiskTests(SynchronousTestCase):
     """Durable and refused writes."""
 
     def test_lateNewsIsIgnored(self) -> None:
-        """A late confirmation for a truncated entry has no effect."""
+        """
+        If the disk confirms an entry that a newer leader has replaced meanwhile, the replacement does not count as
+        durable until it is confirmed itself.
+        """
         cluster = Cluster.of("a", "b", "c")
         core = cluster["a"]
         core.receive(AppendEntries(1, "", 1, 1, 0, (entry(1, 2),)), "b", 0.0)
@@ -187,7 +204,10 @@ class DiskTests(SynchronousTestCase):
         self.assertEqual((core.role, core.propose(b"z", 0.0)), (Role.LEADER, 3))
 
     def test_aloneWithoutAFirstEntry(self) -> None:
-        """If the first entry of the term was refused, too, the server retries it, so that reads work again."""
+        """
+        If the disk refuses the first entry of a single server's term, the server has no lease for reads. When the disk
+        works again, the server is still the leader, and commits that entry.
+        """
         cluster = Cluster()
         machine = cluster.add("a")
         cluster["a"].bootstrap(configuration("a"), 0.0)
@@ -202,7 +222,10 @@ class DiskTests(SynchronousTestCase):
         self.assertEqual((cluster["a"].role, cluster["a"].commit_index), (Role.LEADER, 2))
 
     def test_notAloneWithANonvoter(self) -> None:
-        """With a non-voter that may have the refused entries, the leader keeps them, and accepts no others."""
+        """
+        A leader with a non-voter keeps an entry that its full disk refused, because the non-voter may have it. Further
+        proposals raise L{DiskFull}.
+        """
         cluster = Cluster.of("a", "b?")
         cluster.timeout("a")
         cluster.run()
@@ -216,8 +239,9 @@ class DiskTests(SynchronousTestCase):
 
     def test_notAloneByTheRefusedChange(self) -> None:
         """
-        The leader also keeps a refused change that made it the only member. The removed server may have the entry, and
-        would mistake another one with the same index and term for it. The entry is dropped when the leadership ends.
+        A leader keeps the entry that removes the only other server, although its full disk refused it, and drops it
+        when it steps down. The removed server may have the entry, and would mistake another one with the same index and
+        term for it.
         """
         cluster = Cluster.of("a", "b?")
         cluster.timeout("a")
@@ -231,7 +255,10 @@ class DiskTests(SynchronousTestCase):
         self.assertEqual((cluster["a"].log.last, "b" in cluster["a"].members), (2, True))
 
     def test_snapshotBeyondTheRefusedTail(self) -> None:
-        """If a snapshot includes more than the disk has stored, only the snapshot remains."""
+        """
+        If a follower's disk refuses entries that an installed snapshot partly includes, the log is reset to end at the
+        snapshot.
+        """
         cluster = Cluster.of("a", "b", "c")
         core = cluster["a"]
         core.receive(AppendEntries(1, "", 1, 1, 0, tuple(entry(1, index) for index in (2, 3, 4))), "b", 0.0)
@@ -243,7 +270,10 @@ class DiskTests(SynchronousTestCase):
         self.assertEqual((core.log.last, core.commit_index), (3, 3))
 
     def test_nothingLost(self) -> None:
-        """A refusal without lost entries changes nothing."""
+        """
+        If C{persist_failed} is called while all entries are durable, the leader keeps its log and its role, and has no
+        output.
+        """
         core = lone()["a"]
         core.persist_failed(2, 0.0)
         core.persist_failed(0, 0.0)
@@ -277,14 +307,17 @@ class LeadingTests(SynchronousTestCase):
         self.assertIsNone(core.next_deadline())
 
     def test_barrier(self) -> None:
-        """A barrier is an entry without effect."""
+        """C{barrier} appends and stores an entry of the barrier type (4) without data, and returns its index."""
         core = lone()["a"]
         self.assertEqual(core.barrier(0.0), 3)
         (persist,) = core.take_output()
         self.assertEqual(persist, Persist((Entry(index=3, term=2, type=4),)))
 
     def test_appendsAreBounded(self) -> None:
-        """The entries and bytes in one request are limited, and so are the requests without a response."""
+        """
+        A request to a follower has at most 64 entries and 1 MiB of data. A follower with the initial window gets only
+        four small requests before it must reply.
+        """
         cluster = self.cluster()
         core = cluster["a"]
         for _ in range(200):
@@ -301,7 +334,10 @@ class LeadingTests(SynchronousTestCase):
         self.assertTrue(all(sum(len(e.data) for e in s.message.entries) <= 1 << 20 for s in sends))
 
     def test_slowSnapshot(self) -> None:
-        """If the reply to a snapshot is late, the leader asks the follower, and waits while that installs it."""
+        """
+        If the reply to a snapshot is late, the leader sends the follower a request without entries. If the follower
+        rejects that, the leader pauses and sends nothing more.
+        """
         cluster = self.cluster()
         core, leadership = cluster["a"], cluster["a"]._leadership
         progress = leadership.progress["b"]
@@ -314,7 +350,10 @@ class LeadingTests(SynchronousTestCase):
         self.assertEqual((core.take_output(), progress.pause_until), ([], cluster.now + TIMING.retry))
 
     def test_unreachable(self) -> None:
-        """After a lost connection, the leader asks the follower for its last index after a pause."""
+        """
+        When a follower is reported unreachable, the leader forgets the requests in flight to it, switches to probing
+        its log, and sends it nothing at once. A report about an unknown server raises no error.
+        """
         cluster = self.cluster()
         core = cluster["a"]
         core.propose(b"x", cluster.now)
@@ -326,7 +365,10 @@ class LeadingTests(SynchronousTestCase):
         core.unreachable("nobody", cluster.now)
 
     def test_followerThatLostWhatItConfirmed(self) -> None:
-        """A follower that lost confirmed entries is asked again, but not immediately."""
+        """
+        If a follower replies that it lacks entries that it had confirmed, the leader keeps its position for that
+        follower, and pauses before the next request.
+        """
         cluster = self.cluster()
         core = cluster["a"]
         core.unreachable("b", cluster.now)
@@ -361,7 +403,10 @@ class LeadingTests(SynchronousTestCase):
         self.assertEqual(core.take_output(), [])
 
     def test_twiceInVain(self) -> None:
-        """A follower that also refuses the second pipeline gets a pause."""
+        """
+        If a follower rejects entries again after a successful probe of its log, the leader sends it nothing until the
+        retry time has passed.
+        """
         cluster = self.cluster()
         cluster.cut("c")
         core = cluster["a"]
@@ -399,7 +444,10 @@ class LeadingTests(SynchronousTestCase):
         return cluster
 
     def test_snapshotFailed(self) -> None:
-        """A snapshot that could not be sent or installed is sent again after a pause."""
+        """
+        If a snapshot could not be sent or installed, the leader pauses for half the snapshot timeout, and then probes
+        the follower's log again.
+        """
         for message in (None, InstallSnapshotReply(2, False, 3)):
             cluster = self.snapshot_wanted()
             core = cluster["a"]
@@ -414,7 +462,7 @@ class LeadingTests(SynchronousTestCase):
             self.assertIs(progress.mode, Mode.PROBE)
 
     def test_snapshotUnanswered(self) -> None:
-        """A snapshot without a response times out, but not while it is being sent."""
+        """The timeout for a follower's reply to a snapshot starts only when the snapshot has been sent completely."""
         cluster = self.snapshot_wanted()
         core = cluster["a"]
         progress = core._leadership.progress["c"]  # type: ignore[union-attr]
@@ -423,7 +471,7 @@ class LeadingTests(SynchronousTestCase):
         self.assertEqual(progress.pause_until, cluster.now + TIMING.snapshot)
 
     def test_snapshotInstalled(self) -> None:
-        """After a snapshot, the following entries are sent."""
+        """When a follower confirms a snapshot up to index 3, the leader sends it the entry with index 4."""
         cluster = self.snapshot_wanted()
         core = cluster["a"]
         core.propose(b"y", cluster.now)
@@ -441,7 +489,7 @@ class LeadingTests(SynchronousTestCase):
         self.assertRaises(NoLeader, cluster["a"].propose, b"x", cluster.now)
 
     def test_stop(self) -> None:
-        """A stopped server does nothing any more."""
+        """A stopped server ignores messages and the time, has no deadline, and refuses proposals with L{NoLeader}."""
         cluster = self.cluster()
         core = cluster["a"]
         core.stop(cluster.now)
@@ -456,7 +504,10 @@ class RestoreTests(SynchronousTestCase):
     """Replacing the state by a user's snapshot."""
 
     def test_logGoesOnAfterIt(self) -> None:
-        """The snapshot gets an index above all others, and the log continues with an entry of the current term."""
+        """
+        A restored snapshot gets an index above its own and the log's, and the log continues after it with an entry of
+        the current term. Proposals and other restores are refused until the restore is done.
+        """
         core = lone()["a"]
         self.assertEqual(core.start_restore(70, 0.0), (71, 2))
         self.assertRaises(NoLeader, core.propose, b"x", 0.0)
@@ -467,7 +518,7 @@ class RestoreTests(SynchronousTestCase):
         self.assertEqual((core.commit_index, core.propose(b"x", 0.0)), (71, 73))
 
     def test_followersGetIt(self) -> None:
-        """Every follower gets the snapshot, and then the following entries."""
+        """After the leader has restored a snapshot, every server has applied its content and then the next proposal."""
         cluster = Cluster.of("a", "b", "c")
         cluster.elect("a")
         index, term = cluster["a"].start_restore(0, cluster.now)
@@ -483,7 +534,10 @@ class RestoreTests(SynchronousTestCase):
             self.assertEqual(cluster.machines[id].applied[-1].data, b"x")
 
     def test_uncommittedGoes(self) -> None:
-        """Earlier proposals that are still uncommitted are dropped."""
+        """
+        A restore drops a proposal that is still uncommitted, and the disk's late confirmation of that entry changes
+        nothing.
+        """
         core = lone()["a"]
         core.propose(b"x", 0.0)
         core.start_restore(0, 0.0)
@@ -494,14 +548,17 @@ class RestoreTests(SynchronousTestCase):
         self.assertEqual((core.commit_index, core.log.durable), (4, 4))
 
     def test_failed(self) -> None:
-        """After a failure, the server continues as before."""
+        """After a failed restore, the leader accepts proposals again, at the next index of its old log."""
         core = lone()["a"]
         core.start_restore(70, 0.0)
         core.restore_failed(0.0)
         self.assertEqual(core.propose(b"x", 0.0), 3)
 
     def test_notByOthers(self) -> None:
-        """Only a leader that has committed an entry of its term can restore a snapshot."""
+        """
+        C{start_restore} raises L{NoLeader} at a follower, and L{Unavailable} at a leader whose change of members is not
+        committed yet.
+        """
         core = Cluster.of("a", "b")["a"]
         self.assertRaises(NoLeader, core.start_restore, 1, 0.0)
         cluster = Cluster.of("a", "b")
@@ -514,11 +571,13 @@ class RespondingTests(SynchronousTestCase):
     """Which followers respond to a leader."""
 
     def test_newLeader(self) -> None:
-        """All count until they had time to reply."""
+        """A new leader regards all followers as responding, since they have had no time to reply yet."""
         self.assertEqual(single.leader().responding(10.0), {"b", "c"})
 
     def test_later(self) -> None:
-        """Only a reply within the heartbeat timeout counts."""
+        """
+        A leader regards a follower as responding only if its last reply is more recent than the heartbeat timeout.
+        """
         core = single.leader()
         single.acknowledge(core, "b", core.log.last, 10.0, round=1)
         single.acknowledge(core, "c", core.log.last, 10.0 + TIMING.heartbeat / 2, round=1)

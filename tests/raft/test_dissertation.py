@@ -47,7 +47,10 @@ class MembershipTests(SynchronousTestCase):
         self.assertTrue(core.members.changing)
 
     def test_newMajorityDecides(self) -> None:
-        """The new configuration is committed by a majority of itself. Raft dissertation 4.1"""
+        """
+        The entry that adds a fourth voter is committed only when three of the four voters have it. Raft dissertation
+        4.1
+        """
         core = self.committed()
         index = core.add_voter("d", "d:8300", 10.0)
         store(core)
@@ -57,13 +60,16 @@ class MembershipTests(SynchronousTestCase):
         self.assertEqual(core.commit_index, index)
 
     def test_oneChangeAtATime(self) -> None:
-        """Another change waits until the last is committed. Raft dissertation 4.1"""
+        """A leader refuses a change of members while the previous change is not committed. Raft dissertation 4.1"""
         core = self.committed()
         core.add_nonvoter("d", "d:8300", 10.0)
         self.assertRaises(Unavailable, core.remove_server, "c", 10.0)
 
     def test_noChangeBeforeTheFirstCommit(self) -> None:
-        """No change before an entry of the leader's term is committed. Raft dissertation 4.1 (corrected 2015)"""
+        """
+        A leader refuses a change of members until an entry of its own term is committed. Raft dissertation 4.1
+        (corrected 2015)
+        """
         core = leader()
         self.assertRaises(Unavailable, core.add_voter, "d", "d:8300", 10.0)
         acknowledge(core, "b", 2)
@@ -101,7 +107,7 @@ class MembershipTests(SynchronousTestCase):
         self.assertEqual(core.commit_index, 2)
 
     def test_leaderOutsideTheGroupKeepsItsAddress(self) -> None:
-        """While it still leads, its messages contain its address."""
+        """A leader that has begun to remove itself still puts its own address into its messages."""
         core = self.committed()
         core.remove_server("a", 10.0)
         self.assertEqual({each.leader for each in answers(core)}, {"a:8300"})
@@ -118,7 +124,10 @@ class MembershipTests(SynchronousTestCase):
         self.assertIs(core.role, Role.FOLLOWER)
 
     def test_demotedLeaderStepsDown(self) -> None:
-        """A leader that demotes itself behaves as if it were removed. Raft dissertation 4.2.2"""
+        """
+        A leader that demotes itself becomes a follower once the other voters have confirmed the change. Raft
+        dissertation 4.2.2
+        """
         core = self.committed()
         index = core.demote("a", 10.0)
         store(core)
@@ -135,12 +144,15 @@ class MembershipTests(SynchronousTestCase):
         self.assertTrue(ask(core, RequestVote(9, "c", 9, 9), "c", 11.0).granted, "after the shortest timeout")
 
     def test_leaderIsNotDisturbed(self) -> None:
-        """A leader ignores RequestVote likewise. Raft dissertation 4.2.3"""
+        """A leader refuses a RequestVote of a later term, and keeps its own term. Raft dissertation 4.2.3"""
         core = leader()
         self.assertEqual(ask(core, RequestVote(9, "c", 9, 9), "c"), VoteReply(2, False))
 
     def test_strangersGetNoVote(self) -> None:
-        """With this log, servers outside the configuration and non-voters get no vote. hashicorp/raft"""
+        """
+        A candidate that is unknown or a non-voter gets no vote if its log is no longer than that of the asked server.
+        hashicorp/raft
+        """
         core = member(ids="abc")
         self.assertEqual(ask(core, RequestVote(9, "x", 1, 1), "x"), VoteReply(1, False))
         core = Cluster.of("a", "b", "c", "d?")["a"]
@@ -148,21 +160,30 @@ class MembershipTests(SynchronousTestCase):
         self.assertFalse(ask(core, RequestPreVote(9, 1, 1), "d").granted)
 
     def test_strangersMayHaveJoined(self) -> None:
-        """A candidate with a longer log may be a voter according to it. Raft dissertation 4.1"""
+        """
+        A candidate that is unknown or a non-voter gets a vote if its log is longer, because that log may have made it a
+        voter. Raft dissertation 4.1
+        """
         self.assertTrue(ask(member(), RequestPreVote(9, 2, 1), "x").granted)
         self.assertTrue(ask(member(), RequestVote(9, "x", 2, 1), "x").granted)
         core = Cluster.of("a", "b", "c", "d?")["a"]
         self.assertTrue(ask(core, RequestVote(9, "d", 2, 1), "d").granted)
 
     def test_strangersDoNotDisturb(self) -> None:
-        """But it gets no vote while there is a leader, even with the flag for a transfer. Raft dissertation 4.2.3"""
+        """
+        An unknown candidate gets no vote while there is a leader, even with a longer log and the flag for a leadership
+        transfer. Raft dissertation 4.2.3
+        """
         core = member()
         core.receive(AppendEntries(1), "b", 10.0)
         core.take_output()
         self.assertEqual(ask(core, RequestVote(9, "x", 2, 1, True), "x"), VoteReply(1, False))
 
     def test_impossibleGroupsAreRefused(self) -> None:
-        """A group needs a voter, and unique names and addresses. hashicorp/raft"""
+        """
+        A leader refuses to add a server with an empty ID or an empty or used address, to demote an unknown server, and
+        to remove the last voter. hashicorp/raft
+        """
         core = self.committed()
         for id, address in (("d", ""), ("", "d:8300"), ("d", "b:8300")):
             self.assertRaises(RequestRefused, core.add_voter, id, address, 10.0)
@@ -183,7 +204,10 @@ class TransferTests(SynchronousTestCase):
         self.assertIn(TimeoutNow(2), answers(core))
 
     def test_refusesProposals(self) -> None:
-        """The prior leader stops accepting new client requests. Raft dissertation 3.10"""
+        """
+        During a leadership transfer, the leader refuses proposals, changes of members and a second transfer. Raft
+        dissertation 3.10
+        """
         core = leader()
         core.transfer_leadership("b", 10.0)
         self.assertRaises(NoLeader, core.propose, b"x", 10.0)
@@ -191,7 +215,10 @@ class TransferTests(SynchronousTestCase):
         self.assertRaises(NoLeader, core.transfer_leadership, "c", 10.0)
 
     def test_abortsAfterATimeout(self) -> None:
-        """If it takes longer than an election timeout, the leader resumes. Raft dissertation 3.10"""
+        """
+        If a leadership transfer is not done within an election timeout, the leader accepts proposals again. Raft
+        dissertation 3.10
+        """
         core = leader()
         core.transfer_leadership("b", 10.0)
         acknowledge(core, "c", 2, 10.9, core._rounds.next - 1)
@@ -202,7 +229,10 @@ class TransferTests(SynchronousTestCase):
         core.propose(b"x", 11.0)
 
     def test_standsAtOnce(self) -> None:
-        """The target starts an election immediately, with a flag that lets it disrupt. Raft dissertation 3.10, 4.2.3"""
+        """
+        A follower that gets TimeoutNow from its leader at once asks for votes in the next term, with the flag for a
+        leadership transfer. Raft dissertation 3.10, 4.2.3
+        """
         core = member()
         core.receive(AppendEntries(1), "b", 10.0)
         core.take_output()
@@ -210,7 +240,7 @@ class TransferTests(SynchronousTestCase):
         self.assertEqual({(each.term, each.leadership_transfer) for each in answers(core)}, {(2, True)})
 
     def test_onlyTheLeaderMayAsk(self) -> None:
-        """A TimeoutNow of another server, or of another term, is ignored."""
+        """A follower starts no election for a TimeoutNow that is not from its leader, or that has another term."""
         core = member()
         core.receive(AppendEntries(1), "b", 10.0)
         core.receive(TimeoutNow(), "c", 10.0)
@@ -218,14 +248,20 @@ class TransferTests(SynchronousTestCase):
         self.assertIs(core.role, Role.FOLLOWER)
 
     def test_transferGetsVotesDespiteALeader(self) -> None:
-        """Servers vote in such an election even if they have a leader. Raft dissertation 4.2.3"""
+        """
+        A server that has a leader still grants a vote that is requested with the flag for a leadership transfer. Raft
+        dissertation 4.2.3
+        """
         core = member()
         core.receive(AppendEntries(1), "b", 10.0)
         core.take_output()
         self.assertTrue(ask(core, RequestVote(2, "", 1, 1, True), "c").granted)
 
     def test_nearestIsChosen(self) -> None:
-        """Without a target, the voter with the longest matching log is chosen; there must be one."""
+        """
+        A leadership transfer without a target chooses the voter with the longest matching log. A transfer is refused if
+        there is no other voter, or if the target is unknown.
+        """
         core = leader()
         acknowledge(core, "c", 2)
         self.assertEqual(core.transfer_leadership(None, 10.0), "c")
@@ -238,14 +274,20 @@ class PreVoteTests(SynchronousTestCase):
     """Raft dissertation 9.6: preventing disruptions."""
 
     def test_asksFirst(self) -> None:
-        """A candidate increments its term only after a majority would vote for it. Raft dissertation 9.6"""
+        """
+        A server whose election timer expires asks for pre-votes for the next term, without changing its own term or
+        vote. Raft dissertation 9.6
+        """
         core = member(1)
         core.wake(10.0)
         self.assertEqual({(type(each), each.term) for each in answers(core)}, {(RequestPreVote, 2)})
         self.assertEqual((core.term, core.vote), (1, ""))
 
     def test_changesNothingAtTheAsked(self) -> None:
-        """The other servers neither update their term nor store a vote. Raft dissertation 9.6"""
+        """
+        A server that grants a pre-vote keeps its term and stores no vote, so it can grant one to a second candidate.
+        Raft dissertation 9.6
+        """
         core = member(1)
         self.assertEqual(ask(core, RequestPreVote(9, 1, 1), "b"), PreVoteReply(9, True))
         self.assertEqual((core.term, core.vote), (1, ""))
@@ -260,7 +302,10 @@ class PreVoteTests(SynchronousTestCase):
         self.assertFalse(ask(core, RequestPreVote(9, 9, 9), "b").granted)
 
     def test_lateAnswersDoNotCount(self) -> None:
-        """A response to an earlier election, or of the other kind, does not count."""
+        """
+        A candidate that is collecting pre-votes ignores a pre-vote for its earlier attempt, and a real vote: its term
+        does not change.
+        """
         core = member(1)
         core.wake(10.0)
         first = attempt(core)
@@ -345,7 +390,10 @@ class ClientTests(SynchronousTestCase):
         self.assertNotIn(f"a read {ticket} may see 2", cluster.take_lines())
 
     def test_leaseRunsFromSending(self) -> None:
-        """A lease starts when the round that a majority confirmed was sent. Raft dissertation 6.4.1"""
+        """
+        A leader's lease of half a second starts when it sent the heartbeat that a majority confirmed, not when the
+        reply arrived. Raft dissertation 6.4.1
+        """
         core = leader()
         acknowledge(core, "b", 2)
         core.wake(10.2)

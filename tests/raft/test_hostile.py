@@ -320,8 +320,9 @@ class HostileTests(SynchronousTestCase):
     @given(st.randoms(use_true_random=False))
     def test_neverRaisesNorForgets(self, rng: Random) -> None:
         """
-        Term and commit index never decrease; there is one vote for each term, which is durable before it is sent; a
-        committed entry never changes.
+        A server that receives random invalid messages raises no unexpected error and keeps Raft's guarantees. Term and
+        commit index never decrease; there is one vote for each term, which is durable before it is sent; a committed
+        entry never changes.
         """
         self.story(rng)
 

@@ -25,7 +25,10 @@ class ReadingTests(SynchronousTestCase):
     """Entries are read from the store, or from the part that is not durable."""
 
     def test_terms(self) -> None:
-        """Terms come from both parts. The term before the first entry is 0; others are unknown."""
+        """
+        C{term} returns the terms of stored entries and of those not yet durable, 0 for index 0, and raises C{KeyError}
+        beyond the end.
+        """
         made = log(3, wished=2)
         self.assertEqual([made.term(index) for index in range(6)], [0, 1, 1, 1, 2, 2])
         self.assertRaises(KeyError, made.term, 6)
@@ -45,7 +48,10 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(len(made.entries(3, 9, 1)), 1)
 
     def test_agreement(self) -> None:
-        """The log matches its own entries, and everything that the snapshot includes."""
+        """
+        C{agrees} is true for an index and term that match an entry of the log, and for any term at an index within the
+        snapshot. Another term, or an index beyond the end, does not agree.
+        """
         made = log(5, snapshot=3)
         self.assertTrue(made.agrees(5, 1))
         self.assertFalse(made.agrees(5, 2))
@@ -65,13 +71,16 @@ class GrowingTests(SynchronousTestCase):
     """Entries are appended, written, and become durable."""
 
     def test_wishedOnce(self) -> None:
-        """Each entry is written once."""
+        """C{take_unsaved} returns the newly appended entries on the first call, and nothing on the second."""
         made = log(wished=2)
         self.assertEqual([each.index for each in made.take_unsaved()], [4, 5])
         self.assertEqual(made.take_unsaved(), ())
 
     def test_persisted(self) -> None:
-        """Durable entries are dropped from memory."""
+        """
+        C{persisted} marks the entries up to an index as durable and drops them from memory. It returns false for an
+        index that is durable already or was never appended.
+        """
         made = log(wished=3)
         self.assertTrue(made.persisted(5, 2))
         self.assertEqual((made.durable, len(made._tail)), (5, 1))
@@ -127,12 +136,18 @@ class StartTests(SynchronousTestCase):
     """Log and snapshot after a crash."""
 
     def test_continues(self) -> None:
-        """A log that overlaps or directly follows the snapshot is kept."""
+        """
+        C{continues_snapshot} is true for a log that is empty, has no snapshot, or overlaps or directly follows the
+        snapshot.
+        """
         for made in (log(0), log(0, snapshot=3), log(5, snapshot=3), log(5, snapshot=3, first=4), log(5)):
             self.assertTrue(made.continues_snapshot())
 
     def test_doesNotContinue(self) -> None:
-        """A log that ends before the snapshot, or conflicts with it, is reset."""
+        """
+        C{continues_snapshot} is false for a log that ends before the snapshot, or has another term at the snapshot's
+        index.
+        """
         self.assertFalse(log(2, snapshot=3).continues_snapshot())
         store = ListLog((entry(5, 3), entry(5, 4)))
         self.assertFalse(RaftLog(store, snapshot_index=3, snapshot_term=1).continues_snapshot())
