@@ -81,7 +81,10 @@ class FrozenCycleTests(SynchronousTestCase):
         self.assertIn("coroutine", "".join(garbage_cycles()))
 
     def test_error(self) -> None:
-        """An error that has passed a coroutine leaves a cycle. Freezing ends it, and keeps the traceback's text."""
+        """
+        An error that has passed through a coroutine is left in a reference cycle. After C{freeze}, the failure's
+        traceback still names the coroutine, and the error is freed as soon as the failure is deleted.
+        """
 
         async def wait(response: Deferred[None]) -> None:
             await response

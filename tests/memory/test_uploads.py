@@ -16,7 +16,10 @@ from txconsul.testing import MemoryCluster
 @slow
 class UploadTests(SynchronousTestCase):
     def test_refused(self):
-        """Small and large archives are refused for their token, their datacenter or their content."""
+        """
+        No C{Spool}, the buffer of an upload, stays in memory after an agent refuses a small or a large snapshot for a
+        missing token, an unknown datacenter or invalid content.
+        """
         gc.freeze()  # so that only new objects are counted
         self.addCleanup(gc.unfreeze)
         with MemoryCluster(clients=1, configuration={"acl": acl()}) as cluster:

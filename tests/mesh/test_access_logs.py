@@ -18,7 +18,10 @@ class AccessLogTests(MeshTestCase):
     """C{AccessLogs} of C{proxy-defaults}."""
 
     def test_sidecars(self) -> None:
-        """The examples of the manual. Logs that Envoy rejects cost neither a listener nor a new intention."""
+        """
+        Sidecars log requests to their output and to a file, as the manual's examples configure. When Envoy rejects the
+        log settings, the agent reports it and new intentions still apply. Valid settings take effect again afterwards.
+        """
         cluster, path = self.cluster, self.directory / "access.log"
         default, to_file = (
             examples("observability.md", "Access logs").replace("/var/log/envoy/access.log", path).entries()
@@ -56,7 +59,7 @@ class AccessLogTests(MeshTestCase):
         )
 
     def test_gateways(self) -> None:
-        """Gateways log TCP connections too."""
+        """With access logs enabled, ingress, terminating and mesh gateways each log a TCP connection."""
         cluster, port = self.cluster, new_address()
         cluster.write(Kind="proxy-defaults", Name="global", AccessLogs={"Enabled": True})
         cluster.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "db"}])

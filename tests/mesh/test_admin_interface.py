@@ -22,7 +22,10 @@ class AdminInterfaceTests(MeshTestCase):
         self.cluster.agent.call("PUT", "/v1/catalog/register", {"Node": "out", "Address": host, "Service": service})
 
     def test_terminatingGateway(self) -> None:
-        """An instance at the admin interface gets no traffic, in any spelling. Another one on the machine does."""
+        """
+        A terminating gateway responds with 503 for an instance whose address is Envoy's admin interface, however the
+        host is spelled, and the agent logs why. An instance at an ordinary address gets the requests.
+        """
         admin, billing = self.own_localhost_port(), self.cluster.application("billing")
         self.cluster.write(Kind="service-defaults", Name="billing", Protocol="http")
         self.cluster.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "billing"}])
@@ -61,7 +64,7 @@ class AdminInterfaceTests(MeshTestCase):
         self.assertEqual(web.upstreams["web"].get("/server_info").status, 503)
 
     def test_token(self) -> None:
-        """Another proxy or a check on the machine may reach the interface, so no page has the token."""
+        """Envoy's admin pages C{/server_info} and C{/config_dump} do not show the proxy's ACL token."""
         web = self.cluster.service("web")
         queries = ("", "?mask=bootstrap.static_resources.secrets", "?resource=static_secrets", "?include_eds")
         for path in ("/server_info", *(f"/config_dump{query}" for query in queries)):
@@ -69,6 +72,8 @@ class AdminInterfaceTests(MeshTestCase):
             self.assertEqual((response.status, web.token.encode() in response.body), (200, False), path)
 
     def test_oldEnvoy(self) -> None:
-        """The configuration for an Envoy that cannot hide its token works too."""
+        """
+        Envoy starts with the configuration for version 1.33, and the output warns that this version shows its token.
+        """
         envoy = self.cluster.service("web", envoy=False).start_envoy("-envoy-version=1.33.2")
         self.assertIn("Envoy 1.33 shows its token", envoy.log)

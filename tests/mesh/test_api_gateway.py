@@ -81,7 +81,10 @@ class RouteTests(GatewayTestCase):
     """Listeners without TLS."""
 
     def test_example(self) -> None:
-        """Hosts, filters, retries and TCP work as the page says. Intentions apply, and a conflict closes a port."""
+        """
+        With the manual's example, an API gateway routes by host and path, changes headers, retries, and forwards TCP. A
+        denying intention gives the status 403, and a second route for the TCP listener stops its traffic.
+        """
         self.backend("shop")
         self.backend("db", "tcp")
         api = self.backend("api").application
@@ -148,7 +151,10 @@ class RouteTests(GatewayTestCase):
         self.assertEqual(web.get("/slow").status, 504)
 
     def test_headerOrder(self) -> None:
-        """A service's C{Set} replaces what its rule has added, and its C{Add} comes after that."""
+        """
+        When a rule and its service both change a request header, the service's C{Set} replaces the rule's value, and
+        the service's C{Add} is appended to the rule's value.
+        """
         self.backend("shop")
         [web] = self.listen({})
         service = marked("one", Headers=[{"Set": {"X-A": "service"}, "Add": {"x-b": "service"}}])
@@ -224,7 +230,10 @@ class TLSTests(GatewayTestCase):
         self.cluster.write(Kind="inline-certificate", Name="blog", **pair)
 
     def test_certificates(self) -> None:
-        """The server name selects a certificate. Rotations keep connections, and a missing one closes the port."""
+        """
+        A gateway opens its TLS port only while all of its certificates exist, and chooses one by the server name. The
+        example refuses plain text and TLS 1.2. Replacing a certificate keeps open connections.
+        """
         self.backend("shop")
         web, files = new_address(self.address.host), certificate_files(SHOP["host"])
         page = examples("api-gateway.md", "Serve TLS").replace("8443", web.port)
@@ -260,7 +269,10 @@ class TLSTests(GatewayTestCase):
         self.assertEventually(lambda: web in self.envoy.listeners().values(), False)
 
     def test_unreadableFile(self) -> None:
-        """A port without its files serves nothing. Another one serves TCP, with only its cipher suite."""
+        """
+        A listener whose certificate file is missing serves nothing, and the agent logs the file's name. Another
+        listener of the gateway still serves TCP over TLS, with the cipher suite that it is limited to.
+        """
         self.backend("shop", "tcp")
         files, absent = certificate_files(BLOG["host"]), str(self.directory / "absent.pem")
         self.write_inline(files)
@@ -300,7 +312,11 @@ class NewerSettingsTests(GatewayTestCase):
         self.cluster.write(Kind="proxy-defaults", Name="global", Config=config)
 
     def test_limits(self) -> None:
-        """Limits, passive health checks, the size of headers, inverted matches and the header C{server} apply."""
+        """
+        An API gateway refuses oversized headers, refuses a request above a service's concurrency limit, and stops using
+        an instance that returns errors. Inverted header matches choose the rule, and the header C{server} can be set or
+        removed.
+        """
         shop, report = (self.backend(name).application for name in ("shop", "report"))
         self.cluster.write(Kind="service-defaults", Name="shop", Protocol="http", MaxRequestHeadersKB=96)
         self.configure(envoy_server_header_name="edge")
@@ -339,7 +355,10 @@ class NewerSettingsTests(GatewayTestCase):
         self.assertEqual(shop.requests[-1].path, "/")
 
     def test_meshCertificate(self) -> None:
-        """A client verifies the gateway by the mesh's roots, and calls gRPC. A listener's certificate comes first."""
+        """
+        A client that trusts the mesh's roots can call gRPC through a gateway that has no certificate of its own. After
+        the listener gets one, that certificate serves its host, and the mesh's certificate serves another host.
+        """
         orders = self.backend("orders", "grpc").application
         calls = self.write_example("Serve gRPC with the mesh's certificate")
         self.start_gateway()
@@ -373,7 +392,10 @@ class NewerSettingsTests(GatewayTestCase):
         self.assertEventually(lambda: call("shop.example.com", own), "0")
 
     def test_sds(self) -> None:
-        """A route's certificate serves its hosts, or its TCP port. Such a route is never served in plain text."""
+        """
+        A gateway serves a route's hosts, or its TCP port, with the certificate that the route names at an SDS (secret
+        discovery) server. A plain-text request for such a route gets 404, while a route without TLS is served.
+        """
         secrets = {name: certificate_files(f"{name}.example.com") for name in ("default", "shop", "db")}
         self.configure(envoy_extra_static_clusters_json=start_sds_server(self, secrets))
         self.backend("shop")

@@ -46,7 +46,10 @@ class BootstrapTests(MeshTestCase):
                 self.assertEqual(address.get(path).status, 404, path)
 
     def test_ownJSON(self) -> None:
-        """The example's listener leads to its cluster. A further sink gets metrics, and some metrics are left out."""
+        """
+        A listener and a cluster given as Envoy's own JSON, as in the manual, carry traffic. An extra statistics sink
+        gets metrics, and the metrics that C{envoy_stats_config_json} excludes are absent.
+        """
         status, listener = self.cluster.application("status"), new_address()
         page = examples("bootstrap.md", "Envoy's own JSON")
         for old, new in ((("192.0.2.1", 7000), status.address), (("127.0.0.1", 7001), listener)):
@@ -105,7 +108,10 @@ class BootstrapTests(MeshTestCase):
         self.assertIn(b"/traced", zipkin.requests[0].body)
 
     def test_flags(self) -> None:
-        """Metrics of another program are served with TLS; readiness without. Admin requests are logged to a file."""
+        """
+        With the flags of C{connect envoy}, Envoy serves another program's metrics over TLS, serves C{/ready} in plain
+        text, and logs admin requests to a file.
+        """
         prometheus, ready, log = new_address(), new_address(), self.directory / "admin.log"
         backend = self.cluster.application("merged")
         files = certificate_files("metrics", host=prometheus.host)

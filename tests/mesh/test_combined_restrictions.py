@@ -18,7 +18,10 @@ end
 
 class CombinedTests(MeshTestCase):
     def test_publicListeners(self) -> None:
-        """Each restriction holds at the generated listener, and at one of the user."""
+        """
+        A sidecar denies requests without the required header or JWT before its Lua script runs, both at its generated
+        listener and at one that the user gives as JSON. A rate limit also applies at the user's listener.
+        """
         cluster, issuer = self.cluster, Issuer()
         lua = {"Name": "builtin/lua", "Arguments": {"Listener": "inbound", "Script": SCRIPT}}
         defaults = {"Kind": "service-defaults", "Name": "db", "Protocol": "http", "EnvoyExtensions": [lua]}

@@ -7,7 +7,10 @@ class CurveTests(MeshTestCase):
     """C{web} calls C{db}."""
 
     def test_curves(self):
-        """Envoys use the curve of the example, the default of TLS 1.3, and none that only one of them allows."""
+        """
+        Two sidecars connect with an elliptic curve that the C{mesh} entry allows in both directions, and do not connect
+        if there is none. The manual's example and the default of TLS 1.3 both give C{X25519MLKEM768}.
+        """
         self.cluster.write(*examples("certificates.md", "Curves").entries())
         db = self.cluster.service("db")
         web = self.cluster.service("web", upstreams=["db"])

@@ -14,7 +14,9 @@ class DefaultTests(MeshTestCase):
         self.cluster.allow("web", "*")
 
     def test_criticalHostName(self) -> None:
-        """An instance with a host name, which is part of its cluster, causes a failover when it is critical."""
+        """
+        All connections fail over to the standby when the only instance is critical and has a host name as its address.
+        """
         self.cluster.write(Kind="service-resolver", Name="db", Failover={"*": {"Service": "standby"}})
         self.cluster.service("standby")
         db = self.cluster.service("db", Connect={"SidecarService": {"Address": "localhost"}}, envoy=False)
@@ -37,7 +39,9 @@ class DefaultTests(MeshTestCase):
             self.assertEqual(connection.recv(100), b"db: after")
 
     def test_fewInstances(self) -> None:
-        """With the default C{MaxEjectionPercent}, errors eject none of a few instances."""
+        """
+        With the default C{MaxEjectionPercent}, the only instance keeps getting requests although all of them fail.
+        """
         db = self.cluster.service("db", "http").application
         upstream = self.cluster.service("web", upstreams=["db"]).upstreams["db"]
         self.assertEventually(lambda: upstream.get().application, "db")

@@ -13,7 +13,10 @@ class ExposedCheckTests(MeshTestCase):
     """C{expose { checks = true }}."""
 
     def test_checks(self) -> None:
-        """The example of the manual, and a gRPC check of the same port that is added and removed later."""
+        """
+        With the manual's example, an HTTP check and a gRPC check pass through Envoy, which exposes no other path on the
+        HTTP check's port. Deregistering the gRPC check removes its listener.
+        """
         agent, definition = self.cluster.agent, examples("envoy.md", "Exposed checks").services()["web"]
         web = self.cluster.start_service({**definition, "Check": None, "Checks": None})
         application, envoy = web.application, web.envoy

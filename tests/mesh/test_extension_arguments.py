@@ -69,14 +69,20 @@ def standalone_cluster(cluster: Any) -> Any:
 
 class TableTests(SynchronousTestCase):
     def test_complete(self) -> None:
-        """The table has each argument of the records, except those that the kind of a called service does not use."""
+        """
+        The table of test values has a row for each declared argument of the extensions, except for HTTP settings of a
+        gRPC service and gRPC settings of an HTTP service.
+        """
         in_table = {(row.name, *[key for key in row.path if isinstance(key, str)]) for row in rows(1, "file")}
         unused = r"grpc_service\.(path_prefix|authorization_)|http_service\.(authority|initial_metadata)"
         missing = [".".join(path) for path in declared_arguments() - in_table]
         self.assertEqual([path for path in missing if not re.search(unused, path)], [])
 
     def test_usual(self) -> None:
-        """Usual values are accepted without a warning, except for the extension that is not supported."""
+        """
+        Each extension is accepted with its usual arguments and without a warning. Only the unsupported Lambda extension
+        is accepted with a warning.
+        """
         for row in rows(1, "file"):
             if row.kind == "usual" and len(row.path) == 1:
                 extension, warnings = written(row)

@@ -73,13 +73,16 @@ class ExampleTests(SharedServicesTestCase):
     """The examples of the manual."""
 
     def test_allAreTested(self) -> None:
-        """Each code block of the page is the only one of a section that has a test."""
+        """Each code block in the manual's page on extensions is the only example of a section that has a test here."""
         tested = [examples(PAGE, heading).blocks for heading in TESTED]
         self.assertEqual(sorted(tested), sorted([block] for block in examples(PAGE).blocks))
 
     @with_example("Lua")
     def test_lua(self, example: Examples) -> None:
-        """The script replaces a caller's own C{x-caller}, or removes it if the metadata is missing."""
+        """
+        The manual's Lua script replaces a forged C{x-caller} with the caller's real name, and removes the header when
+        the mesh is set to drop the details of client certificates.
+        """
         self.mesh.write(*example.entries())
         self.assertEventually(lambda: self.received("x-caller", "admin"), "web")
         self.mesh.write(Kind="mesh", HTTP={"SanitizeXForwardedClientCert": True})
@@ -88,7 +91,10 @@ class ExampleTests(SharedServicesTestCase):
 
     @with_example("External authorization")
     def test_authorization(self, example: Examples) -> None:
-        """The authorizer decides and adds a header, and nothing passes without it."""
+        """
+        With the manual's example, an external authorizer denies one request and adds a header to another. Once the
+        authorizer has stopped, requests get the status 503.
+        """
         authority = self.local_application("authority")
         authority.respond = lambda request: Response(200 if request.path == "/check/" else 401, {"x-user": "ann"})
         self.mesh.write(*example.replace("127.0.0.1:9191", authority.address).entries())
@@ -99,7 +105,7 @@ class ExampleTests(SharedServicesTestCase):
 
     @with_example("WebAssembly")
     def test_wasm(self, example: Examples) -> None:
-        """The module adds a header."""
+        """With the manual's example, a WebAssembly module adds the header C{x-wasm} to requests."""
         path = self.directory / "filter.wasm"
         path.write_bytes(MODULE)
         self.mesh.write(*example.replace("/etc/envoy/filter.wasm", path).entries())
@@ -107,7 +113,10 @@ class ExampleTests(SharedServicesTestCase):
 
     @with_example("Access logs for OpenTelemetry")
     def test_log(self, example: Examples) -> None:
-        """The collector gets the request with the attribute."""
+        """
+        With the manual's example, an OpenTelemetry collector gets the access log of a request, with the example's
+        attribute.
+        """
         collector = self.local_application("collector")
         collector.respond = lambda request: Response(200, {"content-type": GRPC}, grpc_frame(b""), {"grpc-status": "0"})
         self.mesh.write(*example.replace("127.0.0.1:4317", collector.address).entries())
@@ -121,7 +130,10 @@ class ExampleTests(SharedServicesTestCase):
 
     @with_example("Single fields")
     def test_fields(self, example: Examples) -> None:
-        """The patch removes both headers from requests, and with the other path from responses."""
+        """
+        The manual's patch removes C{x-debug} and C{cookie} from requests only. With C{response_} instead of C{request_}
+        in its path, the patch removes them from responses only.
+        """
         headers, application = {"x-debug": "1", "cookie": "a=b"}, self.db.application
         self.extend()
         echo = application.respond
@@ -140,7 +152,9 @@ class ExampleTests(SharedServicesTestCase):
 
     @with_example("Tracing")
     def test_tracing(self, example: Examples) -> None:
-        """The spans of two proxies that start with the entry reach Zipkin."""
+        """
+        With the manual's example, the sidecars of both the caller and the called service send tagged spans to Zipkin.
+        """
         zipkin = self.mesh.application("zipkin")
         zipkin.respond = lambda request: Response(202)
         host, port = zipkin.address
@@ -214,11 +228,14 @@ class ScriptErrorTests(SharedServicesTestCase):
         self.assertEventuallyIn('"]:4: no key', lambda: self.db.envoy.log)
 
     def test_notRequired(self) -> None:
-        """A request passes an error in a script that is not required."""
+        """A request still succeeds when a script that is not marked C{Required} raises an error."""
         self.assertEqual(self.post(on_request('error("optional")'), required=False).status, 200)
 
     def test_errorAfterWaiting(self) -> None:
-        """An error after waiting for the body and for a call gives the status 500."""
+        """
+        A required script that raises an error after it has waited for the body and for an HTTP call gives the status
+        500, and Envoy logs the error.
+        """
         call = 'request:httpCall("local_app", {[":method"]="GET", [":path"]="/", [":authority"]="db"}, "", 20000)'
         script = on_request("local size = request:body():length()", f'error(size .. "/" .. {call}[":status"])')
         self.assertEqual(self.post(script).status, 500)
@@ -235,7 +252,7 @@ class ScriptErrorTests(SharedServicesTestCase):
         self.assertEqual((response.status, response.body), (403, b"text"))
 
     def test_onlyResponses(self) -> None:
-        """A script needs no function for requests."""
+        """A required script that defines only C{envoy_on_response} lets the request pass and changes the response."""
         response = self.post('function envoy_on_response(response) response:headers():add("x-seen", "yes") end')
         self.assertEqual((response.status, response.headers.get("x-seen")), (200, "yes"))
 

@@ -50,7 +50,10 @@ class ExtensionTests(ExtensionTestCase):
     """See L{txconsul.xds.extensions}."""
 
     def test_order(self) -> None:
-        """Scripts run in order, if Envoy's version fits."""
+        """
+        The Lua script of C{proxy-defaults} runs before the service's own, and a script whose C{EnvoyVersion} does not
+        match is skipped.
+        """
         upstream, _ = self.start("http")
         own = [script("old", EnvoyVersion="< 1.20"), script("own", EnvoyVersion=">= 1.20", ConsulVersion="~> 1.21")]
         self.cluster.write(Kind="service-defaults", Name="web", EnvoyExtensions=own)
@@ -58,7 +61,10 @@ class ExtensionTests(ExtensionTestCase):
         self.assertEventually(lambda: upstream.get().json()["headers"].get("x-order"), "all,own")
 
     def test_apiGateway(self) -> None:
-        """Of the scripts in C{proxy-defaults}, a gateway runs only those for its kind. An invalid one closes it."""
+        """
+        An API gateway runs only those scripts of C{proxy-defaults} that name its proxy type. With an invalid script the
+        gateway answers nothing, until a valid script replaces it.
+        """
         self.cluster.service("db", "http")
         self.cluster.allow("edge", "db")
         gateway = self.cluster.gateway("api-gateway", "edge", envoy=False)
@@ -78,7 +84,10 @@ class ExtensionTests(ExtensionTestCase):
         self.assertEventually(lambda: entrance.get().json()["headers"].get("x-order"), "valid")
 
     def test_authorizationByUpstream(self) -> None:
-        """A gRPC service in the mesh decides about connections, and about requests."""
+        """
+        With C{ext-authz}, a gRPC service in the mesh allows or denies the TCP connections, and then the HTTP requests,
+        of another service.
+        """
         authority = self.cluster.service("authority", "grpc").application
         self.cluster.allow("db", "authority")
         upstream, _ = self.start("tcp", "authority")
@@ -100,7 +109,10 @@ class ExtensionTests(ExtensionTestCase):
         self.assertEventually(lambda: (upstream.get("/secret").status, upstream.get("/open").status), (403, 200))
 
     def test_wasm(self) -> None:
-        """A module from a file changes connections and requests. So does one that an upstream serves."""
+        """
+        A WebAssembly module from a file changes TCP data and HTTP requests. A module that Envoy downloads from an
+        upstream service changes requests as well.
+        """
         upstream, db = self.start("tcp")
         path = self.directory / "filter.wasm"
         path.write_bytes(MODULE)
@@ -123,7 +135,10 @@ class OwnJSONTests(ExtensionTestCase):
     """See L{txconsul.xds.builders.custom_resources}."""
 
     def test_listenersAndClusters(self) -> None:
-        """Traffic takes the user's four resources. Each chain of the public listener has TLS and the intentions."""
+        """
+        Traffic passes the public listener, local cluster, upstream listener and upstream cluster that the user gives as
+        JSON. The public listener still refuses plain text and applies intentions.
+        """
         if not HAS_RULES:
             self.skipTest("xds-protos is not installed")
         upstream, db = self.start("http")

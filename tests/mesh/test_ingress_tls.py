@@ -23,7 +23,10 @@ class IngressTLSTests(MeshTestCase):
         return address
 
     def test_meshCertificate(self) -> None:
-        """Clients verify the gateway by the mesh's roots and by each of its names, also by a host that comes later."""
+        """
+        A client that trusts the mesh's roots can verify an ingress gateway under each of its host names, including one
+        that is added later. Other names fail verification, and plain text and TLS 1.2 are refused.
+        """
         web = self.start("Ingress with TLS", "http2")
         roots = self.cluster.agent.call("GET", "/v1/connect/ca/roots")["Roots"]
         tls = ssl.create_default_context(cadata="".join(root["RootCert"] for root in roots))
@@ -49,7 +52,10 @@ class IngressTLSTests(MeshTestCase):
         self.assertRaises(OSError, application, "new.example.com")
 
     def test_sds(self) -> None:
-        """Certificates come from an SDS server. Only its own server name leads to a service with its own."""
+        """
+        An ingress gateway serves certificates from an SDS (secret discovery) server. A request for a service with its
+        own certificate gets 404 on a connection that was opened for another server name.
+        """
         secrets = {"default": certificate_files("api.example.com"), "shop": certificate_files("shop.example.com")}
         cluster = start_sds_server(self, secrets)
         web = self.start("Ingress with your own certificates", "http", envoy_extra_static_clusters_json=cluster)

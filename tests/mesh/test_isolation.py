@@ -73,7 +73,10 @@ class HandshakeTests(MeshTestCase):
         self.assertEqual(self.resumed, {*versions})
 
     def test_sidecar(self) -> None:
-        """The service is exported, so the sidecar also trusts the roots of a peer."""
+        """
+        A sidecar passes a service's greeting only to the callers that intentions allow, even if they resume a TLS
+        session. The service is exported, so the sidecar also trusts the roots of a peer.
+        """
         self.cluster.peer_with(self.peer)
         exports = [{"Name": "feed", "Consumers": [{"Peer": "dc3"}]}]
         self.cluster.write(Kind="exported-services", Name="default", Services=exports)
@@ -87,7 +90,10 @@ class HandshakeTests(MeshTestCase):
         self.check(feed.address, "feed")
 
     def test_terminatingGateway(self) -> None:
-        """The filter chain of the service has its intentions."""
+        """
+        A terminating gateway passes a service's greeting only to the callers that intentions allow, even if they resume
+        a TLS session.
+        """
         node = {"Node": "outside", "Address": self.feed.host, "Service": {"Service": "feed", "Port": self.feed.port}}
         self.cluster.agent.call("PUT", "/v1/catalog/register", node)
         self.cluster.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "feed"}])
@@ -146,7 +152,10 @@ class PathTests(MeshTestCase):
         self.assertEqual(gateway.address.get("/short/a").json()["path"], "/public/a")
 
     def test_ingressGateway(self) -> None:
-        """The routes are those of a service without instances."""
+        """
+        An ingress gateway whose router publishes only C{/public/} forwards ordinary paths unchanged, and forwards no
+        path that leads out of it by an encoded C{..}.
+        """
         routes = [
             {"Match": {"HTTP": {"PathPrefix": path}}, "Destination": {"Service": "shop", "PrefixRewrite": "/public/"}}
             for path in ("/public/", "/short")
@@ -159,7 +168,10 @@ class PathTests(MeshTestCase):
         self.check(gateway.address)
 
     def test_intention(self) -> None:
-        """The sidecar of the service authorizes by the path."""
+        """
+        A sidecar whose intention allows only C{/public/} forwards ordinary paths unchanged, and forwards no path that
+        leads out of it by an encoded C{..}.
+        """
         source = {"Name": "shop", "Permissions": [{"Action": "allow", "HTTP": {"PathPrefix": "/public/"}}]}
         self.cluster.write(Kind="service-intentions", Name="shop", Sources=[source])
         self.check(self.shop.upstreams["shop"])

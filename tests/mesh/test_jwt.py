@@ -24,7 +24,10 @@ class JWTTests(MeshTestCase):
         return server, files["ca_file"]
 
     def test_remoteKeys(self) -> None:
-        """The example of the manual. Keys from a server with a certificate for another name are not used."""
+        """
+        With the manual's example, a sidecar fetches keys by HTTPS, admits only requests with a valid JWT and the
+        required role, and forwards the claims. Keys are not fetched from a server whose certificate has another name.
+        """
         cluster, issuer = self.cluster, Issuer()
         server, ca = self.key_server(issuer)
         page = examples("intentions.md", "Require a JWT").replace("/etc/ssl/certs/ca-certificates.crt", ca)
@@ -63,7 +66,11 @@ class JWTTests(MeshTestCase):
         self.assertEqual(impostor.requests, [])
 
     def test_defaultAllow(self) -> None:
-        """At a terminating gateway, with providers of one issuer. Without its token, no request is allowed."""
+        """
+        Although intentions allow by default, a terminating gateway denies a request that lacks a JWT of the required
+        provider, also when providers have the same issuer. A TCP service that requires a JWT gets no connections, and a
+        provider's new keys replace its old ones.
+        """
         cluster = self.new_cluster(server={"default_intention_policy": "allow"}, client=None)
         one, two, path = Issuer(), Issuer(), self.directory / "keys.json"
         path.write_bytes(two.key_set)

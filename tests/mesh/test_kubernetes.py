@@ -21,7 +21,10 @@ class CatalogTests(MeshTestCase):
         return self.cluster.start_envoy(*flags, env=server.environment(token))
 
     def test_traffic(self) -> None:
-        """Requests go through two such proxies, with the protocol of C{service-defaults}, as intentions allow."""
+        """
+        Two Envoys that are registered only in the catalog carry the HTTP requests that an intention allows, and deny
+        others. After the destination's proxy is deregistered, requests get 503.
+        """
         self.cluster.server.call("PUT", "/v1/acl/auth-method", AUTH_METHOD)
         self.cluster.server.call("PUT", "/v1/acl/binding-rule", BINDING_RULE)
         self.cluster.write(Kind="service-defaults", Name="db", Protocol="http")

@@ -20,7 +20,10 @@ class RateLimitTests(MeshTestCase):
     """C{web} calls C{billing}."""
 
     def test_routes(self) -> None:
-        """The limits of docs/mesh/limits.md: a path is refused while others pass, and denied requests do not count."""
+        """
+        With the manual's rate limits, too many requests for C{/login} get 429 while other paths pass, and requests that
+        an intention denies do not use up the limit. A limit for the whole instance applies until it is removed.
+        """
         self.cluster.write(*examples("limits.md").entries())
         only_get = [{"Action": "allow", "HTTP": {"Methods": ["GET"]}}]
         self.cluster.write(
@@ -50,7 +53,10 @@ class LocalityTests(MeshTestCase):
     """The examples of docs/mesh/locality.md."""
 
     def test_priorities(self) -> None:
-        """Traffic stays in the zone, even with one healthy instance of three; then in the region; then goes beyond."""
+        """
+        Connections go to the caller's zone while one of its three instances is healthy, then to its region, then to
+        another region. Traffic returns to the zone when that instance recovers.
+        """
         page = examples("locality.md", "Prefer near instances")
         self.cluster.write(*page.entries())
         self.cluster.allow("web", "db")
@@ -83,7 +89,10 @@ class GatewayTests(MeshTestCase):
     """An ingress gateway before C{db}."""
 
     def test_concurrentRequests(self) -> None:
-        """While one request is open, the next is refused. Envoy also accepts new routes with C{ValidateClusters}."""
+        """
+        With C{MaxConcurrentRequests} of 1, an ingress gateway refuses a request while another is open. With
+        C{ValidateClusters}, Envoy still accepts a new route to a service without instances.
+        """
         db, address = self.cluster.service("db", "http"), new_address()
         self.cluster.allow("ingress-gateway", "db")
         self.cluster.write(Kind="mesh", ValidateClusters=True)

@@ -62,7 +62,11 @@ class NativeTests(MeshTestCase):
         self.check_both_directions(self.new_cluster(program=[consul()]))
 
     def test_httpx(self):
-        """Both transports reach the right service within the TLS limits, and send no byte to a wrong one."""
+        """
+        The blocking and the asynchronous httpx transport reach a service with the TLS version that the mesh allows.
+        Both raise C{ConnectError} and send no request if another service answers, if the token is not for the source,
+        or if the name is no service.
+        """
         cluster = self.cluster
         cluster.allow("shop", "db")
         cluster.write(Kind="mesh", TLS={"Outgoing": {"TLSMinVersion": "TLSv1_2", "TLSMaxVersion": "TLSv1_2"}})

@@ -79,7 +79,11 @@ class NeighbourTests(MeshTestCase):
             self.cluster.agent.call("PUT", "/v1/catalog/register", node)
 
     def test_routes(self) -> None:
-        """The new router of the ordinary service applies everywhere, with its valid variable."""
+        """
+        Beside services with odd names and config entries, each change of an ordinary service's router reaches the
+        sidecars and the ingress and API gateways, and its new instance reaches the mesh gateway. An unknown variable in
+        a header becomes C{-} and is logged.
+        """
         cluster, names = self.cluster, ["shop", "no-ca", *ODD_ENTRIES]
         self.register(*names, *ODD_NAMES)
         for at, name in enumerate([*names, *ODD_NAMES]):  # the wildcard of an ingress gateway needs one in the mesh
@@ -116,7 +120,10 @@ class NeighbourTests(MeshTestCase):
         self.assertEventuallyIn(mesh.address, lambda: mesh.envoy.listeners().values())
 
     def test_keys(self) -> None:
-        """A provider that Envoy cannot load denies only the requests that need it, until it can be loaded."""
+        """
+        A JWT provider whose keys Envoy cannot load causes only the requests that need it to be denied. Once its missing
+        key file exists, the next change of intentions lets those requests pass.
+        """
         cluster, issuer, directory = self.cluster, Issuer(), self.directory
         files = {"good": issuer.key_set, "empty": b"", "text": b"text", "no-keys": b'{"keys": []}'}
         for name, content in files.items():

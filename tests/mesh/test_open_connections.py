@@ -90,7 +90,10 @@ class RulesTests(MeshTestCase):
         self.assertNotIn("deprecated option 'envoy.config.rbac", envoy.log)
 
     def test_statistics(self) -> None:
-        """Allowed and denied requests are counted under the names that they have with rules in the listener."""
+        """
+        Envoy counts allowed requests, denied requests and paths with a hidden C{..} under C{http.public_listener.rbac}.
+        The path with C{..} is counted as allowed too.
+        """
         db, upstream = self.start()
         db.start_envoy()
         self.permit(PathPrefix="/open")
@@ -103,7 +106,10 @@ class RulesTests(MeshTestCase):
         self.assertEqual([after[name] - before[name] for name in names], [2, 1, 1])
 
     def test_dotSegments(self) -> None:
-        """Only a service with permissions denies a path with an unresolved C{..}."""
+        """
+        A path with C{..%2F} passes while the intention allows everything, and gets 403 once the intention has
+        permissions for paths.
+        """
         db, upstream = self.start()
         db.start_envoy()
         self.assertEventually(lambda: upstream.get("/a/..%2Fb").status, 200)
@@ -111,7 +117,10 @@ class RulesTests(MeshTestCase):
         self.assertEventually(lambda: [upstream.get(path).status for path in ("/a", "/a/..%2Fb")], [200, 403])
 
     def test_dotSegmentsOnOldChain(self) -> None:
-        """A permission that comes with a first JWT requirement cannot be evaded on a connection from before."""
+        """
+        When an intention gets its first JWT requirement together with a path permission, a connection from before
+        cannot evade the permission by C{..;} in the path.
+        """
         db, upstream = self.start()
         db.start_envoy(drains=False)
         self.assertEventually(lambda: upstream.get("/admin").status, 200)
@@ -121,7 +130,10 @@ class RulesTests(MeshTestCase):
         self.assertEventually(lambda: [upstream.get(path).status for path in paths], [200, 403, 403])
 
     def test_rejected(self) -> None:
-        """While Envoy rejects the rules, it denies all requests. The next valid ones apply."""
+        """
+        A sidecar denies requests while Envoy rejects its intention rules, here for a regular expression above Envoy's
+        size limit. The next valid rules let requests pass again.
+        """
         db, upstream = self.start()
         layers = [{"name": "test", "static_layer": {"re2.max_program_size.error_level": 500}}]
         options = ("--config-yaml", json.dumps({"layered_runtime": {"layers": layers}}))
@@ -133,7 +145,10 @@ class RulesTests(MeshTestCase):
         self.assertEventually(lambda: upstream.get("/").status, 200)
 
     def test_ownRouteWithoutIntentions(self) -> None:
-        """A route of the user's own listener can still turn off the filter by its usual name."""
+        """
+        In a listener that the user gives as JSON, a route that turns off C{envoy.filters.http.rbac} is exempt from a
+        denying intention, and the other route is not.
+        """
         db, upstream = self.start()
         off = {"envoy.filters.http.rbac": {"@type": URLS["HttpRBAC"].replace(".RBAC", ".RBACPerRoute")}}
         routes = [
@@ -230,7 +245,7 @@ class ReplacedListenerTests(MeshTestCase):
             connecting.result()
 
     def test_ingressGateway(self) -> None:
-        """An ingress gateway refuses no connection."""
+        """An ingress gateway refuses no connection while its TCP listener is switched between two services."""
         port = new_address(self.cluster.gateway("ingress-gateway", "in").address.host)
 
         def write(name: str) -> None:
@@ -240,7 +255,7 @@ class ReplacedListenerTests(MeshTestCase):
         self.assertPortStaysOpen(port, write)
 
     def test_apiGateway(self) -> None:
-        """An API gateway refuses no connection."""
+        """An API gateway refuses no connection while its TCP route is switched between two services."""
         port = new_address(self.cluster.gateway("api-gateway", "in").address.host)
         listener = {"Name": "sql", "Port": port.port, "Protocol": "tcp"}
         self.cluster.write(Kind="api-gateway", Name="in", Listeners=[listener])
@@ -255,7 +270,10 @@ class GatewayTests(MeshTestCase):
     """HTTP/2 through a mesh gateway, which chooses an instance for each connection."""
 
     def test_failedInstance(self) -> None:
-        """Requests leave an instance that has become critical, while a stream has the only permitted connection."""
+        """
+        When an instance behind a mesh gateway becomes critical, requests move to the other instance without a failure,
+        although a long request holds the only permitted connection. The long request still finishes.
+        """
         home, secondary = self.cluster, self.secondary
         home.write(Kind="proxy-defaults", Name="global", Config={"protocol": "http2"})
         home.allow("web", "db")
@@ -281,7 +299,10 @@ class OpenConnectionTests(MeshTestCase):
     """Why every HTTP upstream has its routes by RDS: a listener that drains would keep a route to a removed cluster."""
 
     def test_firstResolver(self) -> None:
-        """The connection follows the first config entry of its upstream."""
+        """
+        An HTTP connection that was opened before its upstream had any config entry follows a new redirect to another
+        service.
+        """
         self.cluster.service("db", "http")
         new = self.cluster.service("new", "http")
         web = self.cluster.service("web", upstreams=["db"])

@@ -71,7 +71,10 @@ class OutageTests(MeshTestCase):
             agent.process.wait_for("Listening for DNS")
 
     def test_restart(self) -> None:
-        """Allowed traffic flows, denied traffic does not, and DNS answers. The servers' next denial applies."""
+        """
+        After client agents and their Envoys restart while all servers are down, allowed traffic flows, denied traffic
+        does not, and DNS answers. Once the servers are back, a new denial applies.
+        """
         signing = {"auto_encrypt": {"allow_tls": True}, "autopilot": {"server_stabilization_time": "1s"}}
         cluster = self.new_cluster(server=signing, client=None)
         for name in ("server2", "server3"):
@@ -118,7 +121,10 @@ class OutageTests(MeshTestCase):
         until(lambda: web.upstreams["db"].send() == b"", lambda: "the new denial does not apply")
 
     def test_otherProxies(self) -> None:
-        """A gateway that registers itself, and a built-in proxy from a file, with its defaults and its check."""
+        """
+        After a restart while the server is down, traffic again passes a gateway that registers itself and a built-in
+        proxy from a configuration file. The proxy keeps its setting from C{proxy-defaults}, and its check passes.
+        """
         cluster = self.new_cluster()
         agent, application, public = cluster.agent, cluster.application("db"), new_address()
         ready = new_address()
@@ -156,7 +162,10 @@ class OutageTests(MeshTestCase):
         start_proxies_and_check()
 
     def test_runningGateway(self) -> None:
-        """A gateway serves while its agent loads slowly: with servers, beside a silent datacenter, and without them."""
+        """
+        A running ingress gateway keeps serving, and loses no listener or cluster, while its agent restarts and loads
+        slowly: first with all servers up, then with the other datacenter frozen, then with its own server down too.
+        """
         cluster = self.new_cluster()
         far = self.new_cluster("dc2", primary=cluster, client=None)
         agent, ready = cluster.agent, new_address()
@@ -195,7 +204,10 @@ class OutageTests(MeshTestCase):
         restart_with_traffic()
 
     def test_authorityCannotSign(self) -> None:
-        """After a restart without stored certificates, a gateway keeps its service, and it and a sidecar deny."""
+        """
+        After an agent restarts without stored certificates while the CA's rate limit is used up, its sidecar and its
+        terminating gateway still follow intentions that deny and then allow.
+        """
         cluster = self.new_cluster(client={"cache": {"persist": False}})
         agent = cluster.agent
         cluster.external_service("old")

@@ -9,7 +9,10 @@ class GatewayFailureTests(MeshTestCase):
     """C{ConsecutiveGatewayFailure} at the proxies that call C{db}."""
 
     def test_ejected(self) -> None:
-        """A sidecar, one with its own C{config} and an ingress gateway count only the statuses 502 to 504."""
+        """
+        A sidecar with central settings, a sidecar with its own C{Config} and an ingress gateway each keep using an
+        instance after eight responses with 500, and stop using it after two with 502.
+        """
         db = self.cluster.service("db", "http").application
         [entry] = examples("envoy.md", "Passive health checks").entries()
         check = {

@@ -13,7 +13,11 @@ class PeeringTests(MeshTestCase):
     """C{dc3} exports services to C{dc1}."""
 
     def test_page(self) -> None:
-        """The examples of docs/peering.md: servers and requests pass both gateways, and the router applies."""
+        """
+        With the manual's examples, two clusters peer and exchange requests through their mesh gateways, and the router
+        applies. The service sees the original caller in C{x-forwarded-client-cert}, and forging that header evades no
+        intention.
+        """
         west, east = self.cluster, self.peer
         gateways = [cluster.gateway("mesh-gateway") for cluster in (west, east)]
         for cluster in (west, east):
@@ -42,7 +46,10 @@ class PeeringTests(MeshTestCase):
         self.assertEqual(port.get("/", {XFCC: forged[XFCC].replace("/svc/web", "/svc/shop")}).status, 403)
 
     def test_resolvers(self) -> None:
-        """TCP fails over to the peer, whose resolver applies, and further when that has nothing healthy."""
+        """
+        TCP connections fail over to a peer, where the peer's own redirect and subset choose the instance. When that
+        instance becomes critical, they go to the next failover target.
+        """
         west, east = self.cluster, self.peer
         west.peer_with(east)
         east.gateway("mesh-gateway")
@@ -65,7 +72,10 @@ class PeeringTests(MeshTestCase):
         self.assertEventually(web.upstreams["db"].send, b"spare: hello")
 
     def test_defaultAllow(self) -> None:
-        """A denial holds for gRPC, for a terminating gateway, and if applications must not see the header."""
+        """
+        In a cluster that allows by default, an intention denies a peer's calls to a gRPC service and to HTTP and TCP
+        services behind a terminating gateway. The mesh is set to hide C{x-forwarded-client-cert} from the applications.
+        """
         west = self.cluster
         east = self.new_cluster("dc4", server={"default_intention_policy": "allow"}, client=None)
         west.peer_with(east)
@@ -90,7 +100,10 @@ class PeeringTests(MeshTestCase):
         self.assertEventually(results, (7, 403, b""))
 
     def test_permissions(self) -> None:
-        """A gateway without C{mesh:write} and C{peering:read} serves TCP. The log says what else is missing."""
+        """
+        A mesh gateway whose token lacks C{mesh:write} and C{peering:read} is configured for an exported TCP service but
+        not for an HTTP service. The agent's log names both permissions.
+        """
         west, east = self.cluster, self.peer
         east.peer_with(west)
         gateway = east.gateway("mesh-gateway", envoy=False)

@@ -9,7 +9,10 @@ class PreparedQueryTests(MeshTestCase):
     """The example of the manual."""
 
     def test_failover(self) -> None:
-        """The query fails over to another datacenter, where the server name selects the service at a gateway."""
+        """
+        Connections to a prepared query reach the local instance. When that becomes critical, they reach the service
+        behind a terminating gateway in another datacenter.
+        """
         here, there = self.cluster, self.secondary
         here.allow("web", "db")
         there.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "db"}])

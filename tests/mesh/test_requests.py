@@ -54,7 +54,10 @@ class RequestsTests(MeshTestCase):
         self.assertEqual(get().url, DB)
 
     def test_otherService(self):
-        """A service at another's address gets no request, also if a connection to that address is open."""
+        """
+        A request for C{bank} fails with an C{SSLError} and is not sent when C{db} answers at its address, even after a
+        successful request to C{db} there.
+        """
         db, get = self.native("db"), self.session()
         self.register("bank", db.address)
         get()
@@ -63,7 +66,10 @@ class RequestsTests(MeshTestCase):
         self.assertEqual(len(db.requests), 1)
 
     def test_otherRoots(self):
-        """No setting adds roots to those of the mesh, or turns the verification off."""
+        """
+        A certificate from a CA outside the mesh is refused, even if C{REQUESTS_CA_BUNDLE} or C{verify} names that CA,
+        or C{verify} is false.
+        """
         files = certificate_files("db.service.consul")
         self.native("db", files)
         get = self.session()
@@ -73,7 +79,10 @@ class RequestsTests(MeshTestCase):
             self.assertIn("CERTIFICATE_VERIFY_FAILED", str(error))
 
     def test_contextIsUnchanged(self):
-        """Whatever the settings are, calls work, and the context keeps its verification and gets no roots."""
+        """
+        Requests succeed with any C{cert} or C{verify} argument, and these arguments neither turn off verification in
+        the adapter's TLS context nor add CA certificates to it.
+        """
         files, contexts, make = certificate_files("shop"), [], ssl_contexts.MeshDestination.context
         self.patch(ssl_contexts.MeshDestination, "context", lambda one: contexts.append(make(one)) or contexts[-1])
         self.native("db").respond = lambda request: Response(200, {"connection": "close"})
@@ -85,7 +94,10 @@ class RequestsTests(MeshTestCase):
         self.assertEqual(context.get_ca_certs(), [])
 
     def test_proxies(self):
-        """No proxy is used, also after redirects to both schemes. These keep the service's name."""
+        """
+        The adapter ignores HTTP proxies from arguments and the environment, also after redirects to C{https} and
+        C{http}. The final URL still has the service's name.
+        """
         places = {"/": "https://db.service.consul/secure", "/secure": f"{DB}plain", "/plain": "/last"}
         self.native("db").respond = lambda one: Response(
             302, {"location": places[one.path]} if one.path in places else {}
@@ -95,7 +107,10 @@ class RequestsTests(MeshTestCase):
         self.assertEqual(self.session()(proxies={"all": proxy}).url, f"{DB}last")
 
     def test_otherNames(self):
-        """Other names of the domain are refused, also as the target of a redirect. A proxy would get them otherwise."""
+        """
+        A name under C{.consul} that is no service in the mesh raises C{ConnectionError} instead of going to the HTTP
+        proxy, also as the target of a redirect.
+        """
         self.native("db").respond = lambda request: Response(302, {"location": "http://db.query.consul/"})
         get, proxies = self.session(), {"all": f"http://{new_address()}"}
         for url in DB, "https://a.node.consul/", "http://db.service.far.peer.CONSUL./", "http://db.query.%63onsul/":

@@ -72,7 +72,10 @@ class RoutingChangeTests(MeshTestCase):
     """C{db} and C{new} are healthy. C{web} calls C{db}."""
 
     def test_changes(self) -> None:
-        """No request fails with TCP or with HTTP, on new connections or on open ones."""
+        """
+        No request fails while resolvers, splitters and routers are written and deleted, with TCP or with HTTP, on new
+        connections or on an open one.
+        """
         cluster = self.cluster
         cluster.allow("*", "*")
         cluster.service("db")

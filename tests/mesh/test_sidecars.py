@@ -82,7 +82,10 @@ class ManualTests(MeshTestCase):
     """The examples of docs/mesh."""
 
     def test_balanceByHeader(self) -> None:
-        """Each user's requests reach one of the instances."""
+        """
+        With the manual's load balancing by header, requests without C{x-user} reach both instances, and all requests of
+        one user reach the same instance.
+        """
         cluster = self.cluster
         cluster.write(Kind="service-defaults", Name="api", Protocol="http")
         cluster.write(*(text for text in examples("traffic.md", "Balance requests").entries() if "x-user" in text))
@@ -95,7 +98,10 @@ class ManualTests(MeshTestCase):
         self.assertEqual(len({upstream.get("/", {"x-user": "ann"}).application for _ in range(20)}), 1)
 
     def test_routeAndSplit(self) -> None:
-        """A path leads to another service, and both versions get the other requests."""
+        """
+        With the manual's router and splitter, C{/admin} leads to another service, and both versions get the other
+        requests. Later changes of the weights and of the route take effect.
+        """
         cluster = self.cluster
         cluster.write(*examples("traffic.md", "Route and split").entries())
         cluster.allow("web", "*")
@@ -129,7 +135,10 @@ class ManualTests(MeshTestCase):
             self.assertEventually(upstream.send, reply)
 
     def test_intentionsAndSettings(self) -> None:
-        """Permissions decide each request. Large headers pass both proxies, and the log names a misspelled key."""
+        """
+        With the manual's examples, intentions allow or deny each request by its method and path. Headers of 70 kB pass
+        both proxies and those of 105 kB get 431. The agent logs an unsupported key of the proxy's C{Config}.
+        """
         cluster = self.cluster
         cluster.write(
             *examples("envoy.md", "Settings").entries(), *examples("intentions.md", "Paths and methods").entries()
@@ -162,7 +171,10 @@ class CertificateTests(MeshTestCase):
     """Certificates go by SDS."""
 
     def test_rootRotation(self) -> None:
-        """Both sidecars get new roots and certificates without a new listener or cluster. A connection stays open."""
+        """
+        After the CA's key changes, both sidecars get new certificates without any change to a listener or cluster. An
+        open connection and new connections work throughout.
+        """
         cluster = self.new_cluster(client=None)
         cluster.allow("web", "db")
         db, web = cluster.service("db"), cluster.service("web", upstreams=["db"])
@@ -218,8 +230,8 @@ class FailureTests(MeshTestCase):
 
     def test_invalidParts(self) -> None:
         """
-        A sidecar has an invalid setting, an upstream in a datacenter that does not exist, a route that Envoy rejects,
-        and a port that is in use.
+        A sidecar still follows intentions although it has an invalid setting, an upstream in a datacenter that does not
+        exist, a route that Envoy rejects, and a port that is in use. The agent logs both of Envoy's rejections.
         """
         cluster = self.cluster
         cluster.write(Kind="proxy-defaults", Name="global", Config={"local_request_timeout_ms": "30s"})
@@ -246,7 +258,10 @@ class GatewayTests(MeshTestCase):
     """Clients and services outside the mesh."""
 
     def test_ingressToTerminating(self) -> None:
-        """A request passes an ingress gateway by its host name, and a terminating gateway at a further address."""
+        """
+        An ingress gateway chooses a service by the request's host, and prefers a host whose port matches. The request
+        then passes a terminating gateway that listens only at the address in C{envoy_gateway_bind_addresses}.
+        """
         cluster = self.cluster
         cluster.write(Kind="proxy-defaults", Name="global", Config={"protocol": "http"})
         near = cluster.external_service("near")

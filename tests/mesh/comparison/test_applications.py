@@ -78,6 +78,10 @@ class ComparisonTestCase(MeshTestCase):
 
 class RequestTests(ComparisonTestCase):
     def test_scopeOrEnvironment(self):
+        """
+        An application gets the same ASGI scope or WSGI environment natively as behind Envoy, for requests with escapes,
+        headers, a body or C{X-Forwarded-Proto}.
+        """
         requests = {
             "plain": ("GET", "/"),
             "escapes": ("GET", "/a%20b/%C3%A4%2F;c//d?e=%2F&e=+"),
@@ -94,7 +98,10 @@ class RequestTests(ComparisonTestCase):
         self.assertSame(look, ["http2"], ["sidecar", "ingress"])
 
     def test_whatLibrariesDoNotSend(self):
-        """The application gets the same of dot segments, needless escapes, repeated headers and a trailer."""
+        """
+        A request with dot segments, needless escapes, repeated headers and a trailer looks the same to an application
+        natively as behind Envoy. Only C{CONTENT_LENGTH} may be missing, which the manual lists.
+        """
         headers = ("X-A: 1", "x-a:  ä ", "X-Forwarded-Proto: https", "Transfer-Encoding: chunked")
 
         def look(caller):
@@ -105,12 +112,19 @@ class RequestTests(ComparisonTestCase):
         self.assertSame(look, HTTP1, SOCKETS)
 
     def test_schemeOfURL(self):
+        """The application sees the scheme of the URL that the caller wrote, natively and behind Envoy."""
+
         def look(caller):
             return [caller.request("GET", f"{one}://{caller.host}/").json()["scheme"] for one in ("http", "https")]
 
         self.assertBoth(look, ["http", "https"], ASGI, ["requests", "httpx"])
 
     def test_schemeWithoutHeader(self):
+        """
+        For a direct request without C{X-Forwarded-Proto}, an HTTP service sees the scheme C{https} and a TCP service
+        sees C{http}, natively and behind Envoy.
+        """
+
         def look(caller):
             return read_response(caller.send("GET /")).json()["scheme"]
 
@@ -138,6 +152,7 @@ class RequestTests(ComparisonTestCase):
 
 class ResponseTests(ComparisonTestCase):
     def test_responses(self):
+        """Callers get the same responses to GET and HEAD from a native server as from one behind Envoy."""
         requests = [*product(("GET", "HEAD"), sorted(RESPONSES.keys() - {"/large"}))]
 
         def look(caller):
@@ -146,13 +161,18 @@ class ResponseTests(ComparisonTestCase):
         self.assertSame(look, ALL, LIBRARIES)
 
     def test_largeResponseBeforeClose(self):
+        """A large response arrives whole, from a native server and from one behind Envoy."""
         self.assertBoth(lambda caller: caller.request("GET", "/large").body == LARGE, True, HTTP1, LIBRARIES)
 
     def test_errorBeforeResponse(self):
+        """An application that fails before it responds causes the status 500, natively and behind Envoy."""
         self.assertBoth(lambda caller: caller.request("GET", "/error").status, 500, ALL, LIBRARIES)
 
     def test_errorInResponse(self):
-        """No caller takes a part for the whole. An Envoy that has passed nothing on yet responds with an error."""
+        """
+        When an application fails in the middle of a response, the caller loses the connection or gets the status 502 or
+        503, natively and behind Envoy.
+        """
 
         def look(caller):
             return status_or_lost(lambda: caller.request("GET", "/incomplete")) in ("lost", 502, 503)
@@ -164,7 +184,10 @@ class ResponseTests(ComparisonTestCase):
 
 class FrameworkTests(ComparisonTestCase):
     def test_djangoAdminLogin(self):
-        """Django compares a browser's C{Origin} with the scheme and the host that it sees."""
+        """
+        A login to Django's admin site succeeds natively and behind Envoy, although Django compares the browser's
+        C{Origin} with the scheme and the host that it sees.
+        """
 
         def log_in(caller):
             page = caller.request("GET", "/admin/").headers["location"]
@@ -177,6 +200,8 @@ class FrameworkTests(ComparisonTestCase):
         self.assertBoth(log_in, (302, True), ["asgi", "wsgi"], LIBRARIES)
 
     def test_fastAPIRedirect(self):
+        """FastAPI's redirect names the origin that the caller used and can be followed, natively and behind Envoy."""
+
         def follow(caller):
             location = caller.request("GET", "/fastapi").headers["location"]
             self.assertEqual(location, f"{caller.origin}/fastapi/")
@@ -185,7 +210,7 @@ class FrameworkTests(ComparisonTestCase):
         self.assertBoth(follow, "hello", ["asgi"], LIBRARIES)
 
     def test_flaskChunkedUpload(self):
-        """Flask gets the body as it does from gunicorn. Plain uvicorn would give it none."""
+        """A Flask application on the native server gets the whole body of a chunked upload."""
         native, _ = self.servers.pair("wsgi")
         for way in LIBRARIES:
             with ComparedCaller(self.servers, native, way) as caller:
@@ -194,6 +219,8 @@ class FrameworkTests(ComparisonTestCase):
 
 class WebSocketTests(ComparisonTestCase):
     def test_scope(self):
+        """An application gets the same scope for a WebSocket natively as behind Envoy."""
+
         def look(caller):
             connection = caller.websocket("/a%20b?c")
             connection.send("scope")
@@ -205,6 +232,8 @@ class WebSocketTests(ComparisonTestCase):
         self.assertSame(look, ASGI, SOCKETS)
 
     def test_messages(self):
+        """A WebSocket agrees on a subprotocol and echoes text and binary messages, natively and behind Envoy."""
+
         def look(caller):
             connection = caller.websocket()
             connection.send("grüß")
@@ -215,12 +244,16 @@ class WebSocketTests(ComparisonTestCase):
         self.assertBoth(look, ("new", "grüß", True), ASGI, SOCKETS)
 
     def test_refusedByApplication(self):
+        """A WebSocket that the application refuses gets the status 403, natively and behind Envoy."""
+
         def look(caller):
             return self.assertRaises(websocket.WebSocketBadStatusException, caller.websocket, "/refused").status_code
 
         self.assertBoth(look, 403, ASGI, SOCKETS)
 
     def test_closedByApplication(self):
+        """The caller gets the code and the reason with which the application closes a WebSocket."""
+
         def look(caller):
             connection = caller.websocket()
             connection.send("close")
@@ -229,6 +262,8 @@ class WebSocketTests(ComparisonTestCase):
         self.assertBoth(look, (4001, b"done"), ASGI, SOCKETS)
 
     def test_closedByCaller(self):
+        """The application gets the code with which the caller closes a WebSocket."""
+
         def look(caller):
             caller.websocket().send_close(4002)
             return caller.wait_for_event("ended")
@@ -236,6 +271,10 @@ class WebSocketTests(ComparisonTestCase):
         self.assertBoth(look, "4002", ASGI, SOCKETS)
 
     def test_lostCaller(self):
+        """
+        When a caller drops a WebSocket without closing it, the application is told the same natively as behind Envoy.
+        """
+
         def look(caller):
             caller.websocket().shutdown()
             return caller.wait_for_event("ended")
@@ -255,6 +294,8 @@ class ConnectionEndTests(ComparisonTestCase):
         self.assertBoth(look, (True, b""), HTTP1, ["direct"])
 
     def test_callerLeavesDuringUpload(self):
+        """The application gets C{http.disconnect} when the caller leaves in the middle of its request's body."""
+
         def look(caller):
             with caller.send("POST /echo", "Content-Length: 2", body="a"):
                 caller.wait_for_event("began")
@@ -263,6 +304,8 @@ class ConnectionEndTests(ComparisonTestCase):
         self.assertBoth(look, "http.disconnect", [*ASGI, "http2"], SOCKETS)
 
     def test_callerLeavesDuringResponse(self):
+        """The application gets C{http.disconnect} when the caller leaves in the middle of a streamed response."""
+
         def look(caller):
             with caller.send("GET /events") as connection, connection.makefile("rb") as lines:
                 self.assertIn(b"first\n", lines)
@@ -316,13 +359,24 @@ class WorkerEndTests(ComparisonTestCase):
         self.assertEqual([self.stop(server) for server in self.servers.pair(pair)], [expected, expected])
 
     def test_stopWithAsyncio(self):
+        """
+        On SIGTERM, a worker on asyncio closes WebSockets with the code 1012, finishes open requests, ends the
+        application's lifespan and logs no error, natively and behind Envoy.
+        """
         self.check_stop("stopped-asyncio")
 
     def test_stopWithUvloop(self):
+        """
+        On SIGTERM, a worker on uvloop closes WebSockets with the code 1012, finishes open requests, ends the
+        application's lifespan and logs no error, natively and behind Envoy.
+        """
         self.check_stop("stopped-uvloop")
 
     def test_killed(self):
-        """The requests of a killed worker get 503 from the nearest Envoy, if there is one."""
+        """
+        The open requests of a killed worker get the status 503 if they pass an Envoy. A direct caller of a native
+        server loses its connection instead, which the manual lists.
+        """
 
         def kill(server):
             uploads = self.begin_uploads(server)
@@ -351,53 +405,78 @@ class ListedDifferenceTests(ComparisonTestCase):
         return lambda caller: read_response(caller.send(*request, **options)).status
 
     def test_headersThatAreNotCompared(self):
+        """The manual's list of differences names each header that these comparisons ignore."""
         for name in (*REQUEST_HEADERS, *RESPONSE_HEADERS):
             self.assertListed(f"`{name}`")
 
     def test_addedHeaders(self):
+        """Envoy adds C{x-request-id} and C{x-forwarded-proto} to a request, and a native server does not."""
         names = {"x-request-id", "x-forwarded-proto"}
         self.assertDiffers("`x-forwarded-proto`", self.received(names), set(), names)
 
     def test_removedHeaders(self):
+        """Envoy removes hop-by-hop headers and C{x-envoy-internal}, and a native server passes them on."""
         names = {"connection", "keep-alive", "x-envoy-internal"}
         look = self.received(names, "Connection: keep-alive", "Keep-Alive: 5", "X-Envoy-Internal: true")
         self.assertDiffers("hop-by-hop", look, names, set())
 
     def test_certificateHeaderWithTCP(self):
+        """
+        With the protocol C{tcp}, the application gets C{x-forwarded-client-cert} from a native server, but not from
+        Envoy.
+        """
         names = {"x-forwarded-client-cert"}
         self.assertDiffers("also with `tcp`", self.received(names), names, set(), "tcp")
 
     def test_forwardedAddress(self):
+        """The address in C{X-Forwarded-For} becomes the client's address behind Envoy, but not natively."""
+
         def look(caller):
             return read_response(caller.send("GET /", "X-Forwarded-For: 192.0.2.1")).json()["client"][0] == "192.0.2.1"
 
         self.assertDiffers("`x-forwarded-for`", look, False, True)
 
     def test_invalidScheme(self):
+        """With an invalid C{X-Forwarded-Proto}, the application sees C{https} natively and C{http} behind Envoy."""
+
         def look(caller):
             return read_response(caller.send("GET /", "X-Forwarded-Proto: ftp")).json()["scheme"]
 
         self.assertDiffers("an invalid `x-forwarded-proto`", look, "https", "http")
 
     def test_version(self):
+        """
+        For an HTTP/1.1 request to an C{http2} service, the application sees the version 1.1 natively and 2 behind
+        Envoy.
+        """
+
         def look(caller):
             return read_response(caller.send("GET /")).json()["http_version"]
 
         self.assertDiffers("HTTP version", look, "1.1", "2", "http2")
 
     def test_http10(self):
+        """A native server answers an HTTP/1.0 request with 200, and Envoy refuses it with 426."""
         self.assertDiffers("HTTP/1.0", self.status("GET /", version="1.0"), 200, 426)
 
     def test_unknownMethod(self):
+        """A native server answers a request with an unknown method with 200, and Envoy refuses it with 400."""
         self.assertDiffers("unknown methods", self.status("BREW /"), 200, 400)
 
     def test_unknownUpgrade(self):
+        """A native server answers a request for an unknown upgrade with 200, and Envoy refuses it with 403."""
         self.assertDiffers("upgrades", self.status("GET /", "Connection: upgrade", "Upgrade: other"), 200, 403)
 
     def test_manyHeaders(self):
+        """A native server answers a request with more than 100 headers with 200, and Envoy refuses it with 431."""
         self.assertDiffers("100 headers", self.status("GET /", *["X-A: 1"] * 101), 200, 431, "wsgi")
 
     def test_bodyWithUpgrade(self):
+        """
+        The body of a direct request with C{Upgrade: h2c} reaches a WSGI application behind Envoy, but not natively.
+        Through the caller's sidecar, the body reaches both.
+        """
+
         def look(caller):
             headers = ("Connection: upgrade", "Upgrade: h2c", "Content-Length: 2")
             return read_response(caller.send("POST /echo", *headers, body="ab")).body == b"ab"
