@@ -22,6 +22,7 @@ from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.own_problems import HANGING_SECONDS
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.probes import Probes
+from txconsul.agent.doctor.stored_objects import find_object_warnings
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
@@ -291,8 +292,6 @@ class Reporter:
         server = self._server
         if server is None or not server.status.caught_up:
             return None
-        from txconsul.agent.doctor.stored_objects import find_object_warnings  # loaded by servers at their start
-
         return await server.slices.run(find_object_warnings(server.store, authorizer, self._configuration.acl.enabled))
 
     async def _warnings_of_intentions(self) -> tuple[str, ...]:

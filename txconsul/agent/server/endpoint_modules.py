@@ -11,10 +11,10 @@ from importlib import import_module
 
 MODULES = (
     "txconsul.acl.ignored_restrictions",
-    "txconsul.agent.doctor.stored_objects",
     "txconsul.connect.chain_targets",
     "txconsul.connect.compiled_chain",
     "txconsul.connect.envoy_validation",
+    "txconsul.connect.extension_warnings",
     "txconsul.connect.key_pair_validation",
     "txconsul.methods.acl.binding_rule_evaluation",
     "txconsul.methods.mesh.unused_fields",

@@ -2,7 +2,7 @@
 Finds the parts of a valid config entry that do not do what their author probably means.
 
 The response to a write and the doctor both use L{entry_warnings}. To add a warning, yield it in a function of
-L{_CHECKS}, or in L{txconsul.methods.mesh.extension_warnings}. Everybody who may read the entry sees the text, so it
+L{_CHECKS}, or in L{txconsul.connect.extension_warnings}. Everybody who may read the entry sees the text, so it
 must not have a value that can be a secret.
 """
 
@@ -57,11 +57,11 @@ def needs_default_protocol(entry: ConfigEntry) -> bool:
 def _extension_mistakes(entry: ConfigEntry, default_protocol: str | None) -> Iterator[str]:
     if not isinstance(entry, ServiceConfigEntry | ProxyConfigEntry) or not entry.envoy_extensions:
         return
-    from txconsul.methods.mesh import extension_warnings  # idle client agents do not load it
+    from txconsul.connect.extension_warnings import argument_warnings, protocol_warnings
 
     if isinstance(entry, ServiceConfigEntry) and (protocol := entry.protocol or default_protocol) is not None:
-        yield from extension_warnings.protocol_warnings(entry.envoy_extensions, protocol.lower())
-    yield from extension_warnings.argument_warnings(entry.envoy_extensions)
+        yield from protocol_warnings(entry.envoy_extensions, protocol.lower())
+    yield from argument_warnings(entry.envoy_extensions)
 
 
 def _quote_name(name: str) -> str:
