@@ -64,6 +64,10 @@ class RoutableServer(typing.Protocol):
     def flags(self) -> Mapping[str, int]:
         """The features that it announces."""
 
+    @property
+    def release(self) -> tuple[int, int, int]:
+        """Its release of txconsul; zeros for Consul."""
+
 
 class CallDestination(NamedTuple):
     """

@@ -8,6 +8,7 @@ from tests.agent.cluster.problems import ACL, ProblemsTestCase
 from txconsul.agent.doctor.client_reports import ClientReports
 from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE
 from txconsul.records.operator.client_problems import ReportProblemsReply
+from txconsul.testing import MemoryCluster
 
 NATIVE = {"Name": "db", "Port": 1, "Connect": {"Native": True}}
 SIDECAR = {"Name": "db", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "a"}}
@@ -113,6 +114,19 @@ class IntentionPolicyTests(ProblemsTestCase):
         ):
             self.start_with(**case)
             self.assertHealthyAfter(10)
+
+    @slow
+    def test_failedServer(self):
+        """A healthy agent that allows by default sends no report when a server fails."""
+        cluster = MemoryCluster(3, 1).start()
+        self.addCleanup(cluster.stop)
+        cluster["client1"].ask("PUT", "/v1/agent/service/register", NATIVE)
+        cluster.advance(10)
+        replies, reply = [], ClientReports._reply
+        self.patch(ClientReports, "_reply", lambda reports: replies.append(reply(reports)) or replies[-1])
+        next(server for server in cluster.servers if not server.leads).kill()
+        cluster.advance(20)
+        self.assertEqual(replies, [])
 
     def test_olderServer(self):
         """A server that does not tell its default causes no finding."""

@@ -63,6 +63,8 @@ REPEAT_SECONDS, REPEAT_RATE = 15.0, 100.0
 DRIFT_SECONDS = 6 * 3600.0
 #: A report that only asks for the default for intentions is repeated so many times more slowly than one of problems.
 POLICY_FACTOR = 4
+#: The first release whose servers tell that default.
+_FIRST_TO_TELL_POLICY = (0, 13, 0)
 #: Seconds for a server's reply.
 REPLY_SECONDS = 3.0
 #: A failed report is tried again after this share of that time, unless servers keep refusing it.
@@ -105,7 +107,8 @@ class _Report(NamedTuple):
 
     @ivar kinds: the code and name of each problem.
     @ivar failed_at: see L{OwnProblems.find}.
-    @ivar servers: the names of those that take reports; empty without a problem, unless their policy is needed.
+    @ivar servers: the names of those that take reports; empty without a problem. Otherwise all healthy agents
+        would report at once when a server fails.
     @ivar needs_policy: the agent compares its default for intentions with that of the servers.
     """
 
@@ -194,7 +197,7 @@ class ProblemSender(Service):
         by_kind = {(problem.code, problem.name): problem for problem in problems[:PROBLEMS_MAX]}
         self._first_seen = {kind: seen.get(kind, now - problem.age) for kind, problem in by_kind.items()}
         aged = [replace(problem, age=int(now - self._first_seen[kind])) for kind, problem in by_kind.items()]
-        names = frozenset(server.name for server in servers if aged or self._policies.is_needed)
+        names = frozenset(server.name for server in servers if aged)
         return aged, _Report(frozenset(by_kind), failed_at, names, self._policies.is_needed)
 
     def _is_due(self, report: _Report) -> bool:
@@ -220,8 +223,7 @@ class ProblemSender(Service):
     async def _send(self, problems: list[ClientProblem], report: _Report, servers: Sequence[RoutableServer]) -> None:
         """
         Send a report to one server, which passes it on. If that fails or the clocks differ, try the next server: this
-        agent's clock counts as wrong only if it differs from the clock of each server. Try the next one too if the
-        default for intentions is needed, and the server is too old to tell it.
+        agent's clock counts as wrong only if it differs from the clock of each server.
         """
         router, token, offset = self._routing.router, self._token(), self._present_offset()
         request = ReportProblemsRequest(
@@ -230,6 +232,8 @@ class ProblemSender(Service):
         errors: list[BaseException] = []
         differences: list[int] = []
         policy = ""
+        if report.needs_policy:
+            servers = sorted(servers, key=lambda server: server.release < _FIRST_TO_TELL_POLICY)
         for server in servers:
             try:
                 difference, told = await self._send_to(server, request, token)
@@ -241,7 +245,7 @@ class ProblemSender(Service):
                 errors.append(ServerUnreachable(refusal) if refusal and isinstance(error, Unavailable) else error)
             if not self.running:
                 return
-            if differences and abs(differences[-1]) <= CLOCK_MAX and (policy or not report.needs_policy):
+            if differences and abs(differences[-1]) <= CLOCK_MAX:
                 break
         if not differences:
             self._on_failure(obstacle_of(errors), token)
