@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from msgspec.structs import replace
-from twisted.internet.defer import fail
+from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
@@ -13,6 +13,7 @@ from tests.agent.auto_config.intro_tokens import authorization
 from tests.agent.doctor.faults import ROOT, FaultTestCase
 from tests.agent.object_check.states import ID, State
 from tests.methods.acl.permitted import permitted
+from txconsul.agent.doctor import reporter
 from txconsul.agent.doctor.stored_objects import NAMED_MAX, find_object_warnings
 from txconsul.api.acl import objects
 from txconsul.door.authorizer import ALLOW_ALL
@@ -22,6 +23,7 @@ from txconsul.methods.operator.doctor.stored_objects import check_object_warning
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.operator.doctor import AgentReport, Examination
 from txconsul.records.operator.object_problems import ObjectWarnings, WarnedObjects
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import finish
 
 KEYS = {"JWTValidationPubKeys": authorization()["authorization"]["static"]["jwt_validation_pub_keys"]}
@@ -148,3 +150,11 @@ class ClusterTests(FaultTestCase):
         self.assertIn(id, self.until_found(self.client, "unmapped-claim", 5)["Cause"])
         self.do(self.client, "PUT", "acl/auth-method/m", METHOD)
         self.until_found(self.client, None, 5)
+
+    def test_slowSearch(self):
+        """A server whose search of stored objects does not end still sends the rest of its report."""
+        self.start()
+        self.patch(reporter, "find_object_warnings", lambda *arguments: ())
+        run = TimeSlicer.run
+        self.patch(TimeSlicer, "run", lambda slicer, steps: Deferred() if steps == () else run(slicer, steps))
+        self.assertEqual(self.findings(self.client), [])

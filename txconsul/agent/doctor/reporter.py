@@ -27,11 +27,12 @@ from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.stored.items import StoredItems
+from txconsul.agent.timed_calls import within
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
-from txconsul.errors import NO_SPACE
+from txconsul.errors import NO_SPACE, CallTimedOut
 from txconsul.gossip.protocol import host_of
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
@@ -88,6 +89,8 @@ _QUICK_SYNCS = 2
 _PING_SECONDS = (0.3, 0.6, 0.6)
 #: The most seconds from the start of a report for which it waits for the measurement of CPU time.
 _CPU_SECONDS = 2.5
+#: The most seconds for the search of stored objects. The rest of an overloaded server's report must arrive in time.
+_SEARCH_SECONDS = 2.5
 #: A server counts as unhealthy when autopilot has said so for so many seconds.
 _UNHEALTHY_SECONDS = 10
 #: The most refused registrations, failed clients and silent members in a report.
@@ -292,7 +295,11 @@ class Reporter:
         server = self._server
         if server is None or not server.status.caught_up:
             return None
-        return await server.slices.run(find_object_warnings(server.store, authorizer, self._configuration.acl.enabled))
+        search = server.slices.run(find_object_warnings(server.store, authorizer, self._configuration.acl.enabled))
+        try:
+            return await within(_SEARCH_SECONDS, self._clock, search)
+        except CallTimedOut:
+            return None
 
     async def _warnings_of_intentions(self) -> tuple[str, ...]:
         """Return a warning at the leader if permissions let unmatched requests pass a wildcard's deny."""

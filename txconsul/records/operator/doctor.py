@@ -220,7 +220,7 @@ class AgentReport(Record, frozen=True):
     @ivar unapplied_settings: the keys of its changed settings that need a restart.
     @ivar entrances: the failures of requests that last.
     @ivar broken_objects: at a server that has restored a snapshot.
-    @ivar object_warnings: None at a client agent, and at a server of Consul or of an older release.
+    @ivar object_warnings: None at a client agent, at a server of an older release, and if the search took too long.
     @ivar shortage, limits: only while it lacks CPU time.
     @ivar links: those that it has measured.
     @ivar outside_wan: the living servers of its datacenter that this server does not see alive in the WAN pool.
