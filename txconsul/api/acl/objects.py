@@ -26,7 +26,7 @@ from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import MILLISECOND, SECOND
 from txconsul.methods.acl import login, object_writes
 from txconsul.methods.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, ROLE, ACLObject
-from txconsul.records.acl.claim_warnings import binding_rule_warnings
+from txconsul.records.acl.claim_warnings import binding_rule_warnings, claims_of
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.acl.requests import ACLAuthMethodGetRequest
 from txconsul.records.base import Record
@@ -90,8 +90,9 @@ async def _write_binding_rule(api: API, call: RouteCall, request: Any) -> HTTPRe
     rule = await call_method(api.door.call, login.set_rule, request, call.context)
     read = ACLAuthMethodGetRequest(datacenter=request.datacenter, auth_method_name=rule.auth_method)
     method = None
-    with suppress(TxconsulError):
-        method = (await call_method(api.door.call, _method(AUTH_METHOD, "Read"), read, call.context)).value
+    if claims_of(rule):
+        with suppress(TxconsulError):
+            method = (await call_method(api.door.call, _method(AUTH_METHOD, "Read"), read, call.context)).value
     return render_with_warnings(api, call, rule, [] if method is None else binding_rule_warnings(rule, method))
 
 

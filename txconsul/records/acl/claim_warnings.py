@@ -33,14 +33,18 @@ class _Mappings(Record, frozen=True):
     list_claim_mappings: dict[str, str] = {}
 
 
+def claims_of(rule: ACLBindingRule) -> list[tuple[str, str]]:
+    """Return the field and the key of each claim that a rule names, such as C{("list", "groups")}."""
+    templates = f"{rule.bind_name} {rule.bind_vars.name if rule.bind_vars else ''}"
+    return [*_claims_in(rule.selector), *[("value", name) for name in _VARIABLE.findall(templates)]]
+
+
 def binding_rule_warnings(rule: ACLBindingRule, method: ACLAuthMethod) -> list[str]:
     """Return a warning if a rule names claims that its auth method does not map."""
     if method.type not in _MAPPING_TYPES:
         return []
     mappings = read_config(_Mappings, method.config).settings
-    templates = f"{rule.bind_name} {rule.bind_vars.name if rule.bind_vars else ''}"
-    named = [*_claims_in(rule.selector), *[("value", name) for name in _VARIABLE.findall(templates)]]
-    if not (claims := _unmapped(named, mappings.claim_mappings, mappings.list_claim_mappings)):
+    if not (claims := _unmapped(claims_of(rule), mappings.claim_mappings, mappings.list_claim_mappings)):
         return []
     return [
         f"The auth method {quote(method.name)} maps no claim to {claims}, so every login lacks it."
