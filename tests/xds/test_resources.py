@@ -316,7 +316,7 @@ class ResourcesTests(SynchronousTestCase):
         sources = [*found(there, "eds_config"), *found(there, "rds")]  # not that of the intentions, which has no limit
         self.assertEqual(found(sources, "initial_fetch_timeout"), ["1.500000000s"] * 2)
         self.assertTrue(there[ROUTE]["db"]["validate_clusters"])
-        self.assertEqual(configuration(inputs)[1:], ([], [], [], {}, [], [], []))
+        self.assertEqual([notes for notes in configuration(inputs)[1:] if notes], [])
 
     def test_spellings(self) -> None:
         """The case of settings does not matter, and numbers may be texts."""

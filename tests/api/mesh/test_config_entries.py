@@ -61,7 +61,7 @@ class ConfigTests(SynchronousTestCase):
             answer: Any = self.asking.raw("PUT", "/v1/config", json.dumps(entry).encode())
             served.clock.pump([0.001] * 3)
             self.assertNoResult(answer)
-            served.clock.pump([0.001] * 10)
+            served.clock.pump([0.001] * (10 + len(sources)))  # the search for warnings has a step for each
             found = self.successResultOf(answer)
             self.assertEqual((found.status, found.body[: len(text)]), (status, text))
 

@@ -14,12 +14,12 @@ MODULES = (
     "txconsul.connect.chain_targets",
     "txconsul.connect.compiled_chain",
     "txconsul.connect.envoy_validation",
-    "txconsul.connect.extension_warnings",
     "txconsul.connect.key_pair_validation",
     "txconsul.methods.acl.binding_rule_evaluation",
     "txconsul.methods.mesh.unused_fields",
     "txconsul.language.query_template",
     "txconsul.records.config_entry.envoy.extensions",
+    "txconsul.records.config_entry.envoy.warnings",
     "txconsul.state.mesh.exported_chains",
     "txconsul.state.query_template",
 )

@@ -2,7 +2,7 @@
 Finds the parts of a valid config entry that do not do what their author probably means.
 
 The response to a write and the doctor both use L{entry_warnings}. To add a warning, yield it in a function of
-L{_CHECKS}, or in L{txconsul.connect.extension_warnings}. Everybody who may read the entry sees the text, so it
+L{_CHECKS}, or in L{txconsul.records.config_entry.envoy.warnings}. Everybody who may read the entry sees the text, so it
 must not have a value that can be a secret.
 """
 
@@ -15,7 +15,7 @@ from typing import Any
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
-from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
@@ -57,10 +57,10 @@ def needs_default_protocol(entry: ConfigEntry) -> bool:
 def _extension_mistakes(entry: ConfigEntry, default_protocol: str | None) -> Iterator[str]:
     if not isinstance(entry, ServiceConfigEntry | ProxyConfigEntry) or not entry.envoy_extensions:
         return
-    from txconsul.connect.extension_warnings import argument_warnings, protocol_warnings
+    from txconsul.records.config_entry.envoy.warnings import argument_warnings, protocol_warnings
 
     if isinstance(entry, ServiceConfigEntry) and (protocol := entry.protocol or default_protocol) is not None:
-        yield from protocol_warnings(entry.envoy_extensions, protocol.lower())
+        yield from protocol_warnings(entry.envoy_extensions, protocol.lower(), is_http=protocol.lower() in HTTP_LIKE)
     yield from argument_warnings(entry.envoy_extensions)
 
 

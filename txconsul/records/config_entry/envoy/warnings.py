@@ -17,7 +17,6 @@ from txconsul.language.go.quote import quote
 from txconsul.language.spelling import nearest
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import EnvoyExtension
-from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.envoy import arguments as records
 from txconsul.records.config_entry.envoy.called_headers import header_format, percent_warning
 from txconsul.records.config_entry.envoy.extensions import LAMBDA, arguments_record
@@ -54,14 +53,14 @@ _LOG_DURATIONS = {
 # ---- protocols ----
 
 
-def protocol_warnings(extensions: Sequence[EnvoyExtension], protocol: str) -> Iterator[str]:
+def protocol_warnings(extensions: Sequence[EnvoyExtension], protocol: str, *, is_http: bool) -> Iterator[str]:
     """
     Yield a warning for each required script or module that a service with this protocol does not run.
 
     Outbound filters get none, since the protocols of the upstreams decide about them.
     """
-    family = "http" if protocol in HTTP_LIKE else "tcp"
-    shown = protocol if protocol in HTTP_LIKE else family
+    family = "http" if is_http else "tcp"
+    shown = protocol if is_http else family
     covered, unused = set(), []
     for at, extension in enumerate(extensions):
         wanted = _inbound_protocol(extension)
