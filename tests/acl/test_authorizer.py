@@ -49,7 +49,10 @@ class DecisionTests(SynchronousTestCase):
                 self.assertIs(who.may(verb, resource, name), not question.startswith("!"), (resource, question))
 
     def test_oneName(self) -> None:
-        """The exact rule applies, otherwise the one with the longest prefix."""
+        """
+        Access to a key is decided by the rule for exactly that key, or else by the rule with the longest matching
+        prefix.
+        """
         who = of(
             'key_prefix "a/" { policy = "write" } key_prefix "a/b/" { policy = "read" }',
             'key "a/b/c" { policy = "deny" }',
@@ -75,7 +78,8 @@ class DecisionTests(SynchronousTestCase):
 
     def test_intentionsForAll(self) -> None:
         """
-        Read access to one service includes the intentions for all; write access to them needs it for all services.
+        Read access to one service allows reading the intention C{*}, which stands for all services. Writing C{*} needs
+        write access to the intentions of every service.
         """
         every = 'service_prefix "" { policy = "write" intentions = "write" }'
         self.check(of('service "web" { policy = "read" }'), intention="read:* !write:*")
@@ -83,14 +87,17 @@ class DecisionTests(SynchronousTestCase):
         self.check(of(every, 'service "db" { policy = "read" intentions = "read" }'), intention="!write:* write:web")
 
     def test_trees(self) -> None:
-        """Write access to a prefix requires that no name below it is denied."""
+        """Writing a whole prefix of keys is allowed only if every key below the prefix is writable."""
         who = of(
             'key_prefix "a/" { policy = "write" } key "a/b/c" { policy = "read" } key_prefix "x" { policy = "list" }'
         )
         self.check(who, key="!write-prefix:a/ !write-prefix:a/b write-prefix:a/c !write-prefix:x !write-prefix:")
 
     def test_partOfCharacter(self) -> None:
-        """The rules below a prefix count also if it ends within a character."""
+        """
+        A rule that denies C{a/é} also forbids writing a prefix that ends after the first byte of C{é}. A prefix with
+        another last byte stays writable.
+        """
         who = of('key_prefix "a/" { policy = "write" } key_prefix "a/é" { policy = "deny" }')
         self.assertEqual([who.may("write-prefix", "key", key) for key in (b"a/\xc3", b"a/\xc4")], [False, True])
 
@@ -120,12 +127,18 @@ class DecisionTests(SynchronousTestCase):
             self.assertEqual(str(self.assertRaises(BadRequest, of().may, verb, resource)), words)
 
     def test_unreadable(self) -> None:
-        """A policy that cannot be parsed may deny something, so all decisions fail."""
+        """
+        Building an authorizer from a policy that cannot be parsed raises L{PermissionDenied}, which names the policy
+        and the error, even if the default is to allow.
+        """
         error = self.assertRaises(PermissionDenied, authorizer, [ACLPolicy(name="p", rules="acl = 3")], default=True)
         self.assertEqual(str(error), 'Permission denied: the policy "p" cannot be read: Invalid acl policy: "3"')
 
     def test_faultyJSON(self) -> None:
-        """A stored policy applies with the faults that Consul accepts."""
+        """
+        A stored policy in faulty JSON, for example with a trailing comma or missing braces, still allows and denies
+        keys. A rule that follows without a comma grants nothing.
+        """
         start = '{"key_prefix": {"": {"policy": "read"}, "secret/": {"policy": "deny"'
         for end in (",}}}", "},}}", "}},}", "}}", "", '}} "acl": "read"}'):
             decision = authorizer([ACLPolicy(rules=start + end)], default=False)
@@ -133,7 +146,10 @@ class DecisionTests(SynchronousTestCase):
             self.assertFalse(decision.may("read", "acl"), end)
 
     def test_likeEveryRuleLookedAt(self) -> None:
-        """The result is the same as by checking every rule, and a permission for a prefix includes every name."""
+        """
+        For random policies, the authorizer decides like a simple function that checks every rule. The answers of
+        C{may_every} and C{may_some} agree with those for single names.
+        """
 
         @given(st.lists(valid_rules.map(lambda text: text.replace("READ", "read")), max_size=3))
         def same(texts: list[str]) -> None:
@@ -153,7 +169,10 @@ class KeptTests(SynchronousTestCase):
     """The cache of authorizers."""
 
     def test_one_changes(self) -> None:
-        """Only a changed policy is parsed again, also for tokens with other policies."""
+        """
+        The cache parses each policy only once, even if the policy appears in several combinations. Asking for a
+        combination again returns the same authorizer.
+        """
         read: list[str] = []
 
         def reading(rules: str) -> Policy:
@@ -171,7 +190,10 @@ class KeptTests(SynchronousTestCase):
         self.assertEqual(read, [large.rules, small.rules, other.rules])
 
     def test_bounded(self) -> None:
-        """The size of the parsed policies is limited, and the oldest are removed."""
+        """
+        When the parsed policies exceed the cache's budget, the oldest one is dropped and must be parsed again, while
+        the newest stays cached.
+        """
         parsed = []
         self.patch(authorizer_cache, "read_stored", lambda rules: parsed.append(rules) or read_stored(rules))
         cache = AuthorizerCache(SizedCache("tokens", Budget(10_000)))

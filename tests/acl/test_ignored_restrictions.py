@@ -29,7 +29,10 @@ def found(text: str, default: bool = False) -> list[str]:
 
 class RestrictionTests(SynchronousTestCase):
     def test_inBlocks(self) -> None:
-        """A rule in a block is found if it denies, or allows less than the rules outside."""
+        """
+        A rule inside a block that the parser ignores, such as a namespace, is reported if it denies access or allows
+        less than the rules outside. Other rules in the block are not reported.
+        """
         for block in BLOCKS:
             for rule in (
                 'key "other" { policy = "deny" }',
@@ -51,6 +54,10 @@ class RestrictionTests(SynchronousTestCase):
         self.assertEqual((len(found(text)), len(found(text, default=True))), (0, 1))
 
     def test_elsewhere(self) -> None:
+        """
+        A restriction that has no effect is reported once, for example if it is misspelled, lacks a name, has a value in
+        upper case or is Sentinel code.
+        """
         for rule in (
             'namespace "a" { policy = "deny" }',
             'key_prefx "shop/a" { policy = "read" }',
@@ -65,6 +72,10 @@ class RestrictionTests(SynchronousTestCase):
             self.assertEqual(len(found(GRANTS + rule)), 1, rule)
 
     def test_json(self) -> None:
+        """
+        Restrictions without effect are also reported in JSON: in namespaces and partitions, under a repeated key, and
+        after the first object. Denials that take effect are not reported.
+        """
         denial = {"key": {"a": {"policy": "deny"}}}
         for text in (
             json.dumps({"namespace": {"default": denial}}),
@@ -78,7 +89,10 @@ class RestrictionTests(SynchronousTestCase):
             self.assertEqual(found(json.dumps(rules), default=True), [])
 
     def test_deepJSON(self) -> None:
-        """A stored policy may be faulty JSON that is too deep for Python's parser."""
+        """
+        Text after the first JSON object of a stored policy is reported even if the object is nested too deeply for
+        Python's JSON parser.
+        """
         text = '{"a": ' + "[" * 20_000 + ']} "deny"'
         self.assertEqual(
             [*ignored_restrictions(text, read_stored(text), default=True)],
@@ -86,6 +100,7 @@ class RestrictionTests(SynchronousTestCase):
         )
 
     def test_message(self) -> None:
+        """The report of a denial inside a namespace names the line, the rule, the reason and the remedy."""
         self.assertEqual(
             found('namespace "default" {\n  key "a" { policy = "deny" }\n}'),
             [

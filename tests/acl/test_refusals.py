@@ -23,13 +23,16 @@ class NameTests(SynchronousTestCase):
     """The names of ACL objects."""
 
     def test_policies(self):
-        """The error says what is wrong with a name."""
+        """A policy name is refused, with the cause, if it is too long, begins with C{builtin/} or has two slashes."""
         for name, cause in (("a" * 129, "Length"), ("builtin/a", "cannot be prefixed"), ("a/b/c", "a single '/'")):
             self.assertIn(cause, str(self.assertRaises(InvalidRequest, name_validation.check_policy_name, name)))
             self.assertFalse(name_validation.is_policy(name))
 
     def test_others(self):
-        """Each kind has a longest name, and no quotes."""
+        """
+        Names of roles, auth methods and identities are valid up to their maximum length, and invalid if they are longer
+        or contain a quote.
+        """
         for is_valid, length in (
             (name_validation.is_role, 256),
             (name_validation.is_auth_method, 128),
@@ -42,20 +45,29 @@ class DecisionTests(SynchronousTestCase):
     """What rules permit."""
 
     def test_summaries(self):
-        """A type is readable only as a whole. One writable service makes the token a writer of services."""
+        """
+        C{readable_types} lists a resource type only if all its names are readable. C{writes_service} is true as soon as
+        one service is writable.
+        """
         reader = decision('node_prefix "" { policy = "read" } service "a" { policy = "read" }')
         self.assertEqual((reader.readable_types, reader.writes_service), ({"node"}, False))
         self.assertTrue(decision('service "a" { policy = "write" }').writes_service)
 
     def test_wildcard(self):
-        """Only for intentions does C{*} stand for all names, and no other name does."""
+        """
+        Read access to one service allows reading the intention C{*}, but neither the service C{*} nor the intentions of
+        another service. Without rules, the intention C{*} is not readable.
+        """
         one = decision('service "a" { policy = "read" }')
         asked = (("read", "intention", "*"), ("read", "service", "*"), ("READ", "intention", "b"))
         self.assertEqual([one.may(*question) for question in asked], [True, False, False])
         self.assertFalse(decision("").may("read", "intention", "*"))
 
     def test_datacenters(self):
-        """A policy for other datacenters does not apply, but an agent that decides for itself gets it."""
+        """
+        A policy that is limited to dc2 applies in dc2 and when no datacenter is given, but not in dc1. C{explain} warns
+        about a source without rules that it has no effect in dc2.
+        """
         policy = ACLPolicy(id="p", datacenters=("dc2",))
         token = ACLToken(policies=(ACLLink(id="p"),))
         found = [policies_of(token, {}.get, {"p": policy}.get, name) for name in ("dc1", "dc2", "")]
@@ -63,7 +75,10 @@ class DecisionTests(SynchronousTestCase):
         self.assertEqual(explain([RuleSource("a", "", None, ("dc2",))], "dc2").warnings, ("a has no effect in dc2",))
 
     def test_readsAll(self):
-        """A token reads all only with each type of names, all intentions, and each cluster-wide resource but ACLs."""
+        """
+        C{reads_all} is true if everything is allowed by default, and false once a rule denies one key, the intentions
+        of one service, or the mesh.
+        """
         self.assertTrue(PolicyAuthorizer([], default=True).reads_all)
         for rule in (
             'key "a" { policy = "deny" }',
@@ -82,7 +97,10 @@ class ParserTests(SynchronousTestCase):
         self.assertEqual((policy.cluster, policy.rules), ({"acl": "read"}, {"key": (("a", "list", ""),)}))
 
     def test_otherNotations(self):
-        """The fast parser leaves each of these to the full one, which refuses or ignores it."""
+        """
+        The fast parser returns C{None} for rules with an unusual field, value or structure, which leaves them to the
+        full parser.
+        """
         for text in (
             'node "a" { policy = "list" }',
             'node "a" { policy = "read" intentions = "read" }',
@@ -100,7 +118,9 @@ class ParserTests(SynchronousTestCase):
             self.assertIsNone(parse_simple_rules(text), text)
 
     def test_malformed(self):
-        """Each error is Consul's."""
+        """
+        Rules with the wrong structure, such as a string in place of a block, are refused with Consul's error texts.
+        """
         for text, cause in (
             ('acl "a" { policy = "read" }', "root.acl: unknown type for string"),
             ('node = "read"', "unknown slice type"),

@@ -22,7 +22,9 @@ class RemarkTests(SynchronousTestCase):
         self.assertEqual(doctest.testmod(module).failed, 0)
 
     def test_unknown(self) -> None:
-        """Unknown rules and fields, with the line and the most similar valid name."""
+        """
+        The warning about an unknown rule or field suggests the most similar valid name. For HCL it also gives the line.
+        """
         text = 'acl = "read"\n\nservice "web" {\n  policy = "read"\n  intention = "write"\n}\n'
         text += 'acl_prefix "" { policy = "read" }'
         self.assertEqual(
@@ -38,20 +40,23 @@ class RemarkTests(SynchronousTestCase):
         )
 
     def test_elsewhere(self) -> None:
-        """Rules of other editions or versions."""
+        """
+        The warning about a C{namespace} rule names Consul Enterprise, and the one about an C{identity} rule says that
+        the rule is obsolete.
+        """
         (one,) = warnings_for_rules('namespace "a" { policy = "read" }')
         self.assertIn("Consul Enterprise", one)
         (one,) = warnings_for_rules('identity "a" { policy = "read" }')
         self.assertIn("any more", one)
 
     def test_nameless(self) -> None:
-        """A rule without a name counts as one for "policy", which gives a warning."""
+        """A C{key_prefix} rule without a name, in HCL or JSON, gives a warning that shows where the name belongs."""
         for text in ('key_prefix { policy = "write" }', '{"key_prefix": {"policy": "write"}}'):
             (one,) = warnings_for_rules(text)
             self.assertIn('write key_prefix "NAME" { ... }', one)
 
     def test_unreadable(self) -> None:
-        """Invalid HCL is refused by the server."""
+        """Text that is not valid HCL gives no warnings, because the server refuses it anyway."""
         self.assertEqual(warnings_for_rules("key ="), [])
 
     @given(valid_rules)

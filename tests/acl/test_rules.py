@@ -25,7 +25,10 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(str(self.assertRaises(InvalidRequest, read_rules, text)), error)
 
     def test_hcl(self) -> None:
-        """Rules for names, with their label before or inside the braces, and cluster-wide rules."""
+        """
+        The parser reads cluster-wide rules and rules for names from HCL. A name may stand before or inside the braces,
+        and keywords may have upper-case letters.
+        """
         text = 'operator = "read"\nkey "a" { policy = "write" }\nKEY { "b" { policy = "list" } c { Policy = "deny" } }'
         self.assertEqual(
             read_rules(text),
@@ -35,12 +38,14 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(read_rules(text).rules, {"service": (ACLRule("web", "write", "read"),)})
 
     def test_storedHCL(self) -> None:
-        """The error of a stored policy in HCL is not that of JSON."""
+        """Invalid HCL gives the same error whether it is read as a new policy or as a stored one."""
         errors = [str(self.assertRaises(InvalidRequest, read, 'key "a" {')) for read in (read_rules, rules.read_stored)]
         self.assertEqual(*errors)
 
     def test_longGap(self) -> None:
-        """A long gap that no usual rule follows is parsed. With quadratic time, this test would run for hours."""
+        """
+        A rule after three million spaces is parsed. If parsing took quadratic time, this test would run for hours.
+        """
         self.assertEqual(read_rules(" " * 3_000_000 + 'ACL = "read"').cluster, {"acl": "read"})
 
     def test_json(self) -> None:
@@ -99,7 +104,10 @@ class ReadingTests(SynchronousTestCase):
         decided()
 
     def test_plain(self) -> None:
-        """The fast parser gives the same result for rules in the usual notation."""
+        """
+        The fast parser accepts rules in the usual notation, and declines a name with C{$} and a brace. Whenever it
+        accepts a text, the result equals that of the full parser.
+        """
         for text in (
             '# shop\nkey_prefix "shop/" {\n  policy = "write"\n}\nservice "web" { policy="read" intentions="deny" }',
             'operator = "read" // not more\nacl="write"',
@@ -122,7 +130,10 @@ class MergingTests(SynchronousTestCase):
     """Merging policies."""
 
     def test_stronger(self) -> None:
-        """For the same name, the order is deny, write, list, read; intentions are separate."""
+        """
+        When policies have rules for the same name, merging keeps the strongest: deny, then write, list and read. Access
+        to intentions is merged separately, and the original policies are unchanged.
+        """
         texts = (
             'key "k" { policy = "read" } service "s" { policy = "read" intentions = "write" } acl = "read"',
             'key "k" { policy = "list" } service "s" { policy = "write" } acl = "write"',

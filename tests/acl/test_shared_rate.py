@@ -66,42 +66,60 @@ class SharedRateTests(SynchronousTestCase):
             self.assertLessEqual(abs(rate - wanted), wanted * 0.03, rates)
 
     def test_alone(self):
-        """One share alone gets the whole rate, also if its requests are important, and also of a tiny rate."""
+        """
+        A single sender gets the whole rate, whatever the importance of its requests, and even if the rate is only 0.1 a
+        second.
+        """
         for importance in (ORDINARY, MAINTENANCE, RENEWAL):
             self.assertRates(served(shared(20), {("a", importance): 100}), [20])
         self.assertRates(served(shared(0.1), {("a", ORDINARY): 5}, 1020), [0.1])
 
     def test_equalParts(self):
-        """Shares that ask for too much get equal parts of what the others leave, however fast they ask."""
+        """
+        Senders that ask for little get all of it. Two senders that ask for too much split the rest equally, although
+        one asks much faster.
+        """
         quiet = {(f"quiet{number}", ORDINARY): 0.5 for number in range(20)}
         demands = {("a", ORDINARY): 500, ("b", ORDINARY): 30, ("c", ORDINARY): 10, **quiet}
         self.assertRates(served(shared(60), demands), [20, 20, 10] + [0.5] * 20)
 
     def test_importantFlood(self):
-        """Important requests give a share no larger part."""
+        """
+        A sender that floods with renewals, the most important requests, gets only half of the rate beside a sender of
+        ordinary requests.
+        """
         self.assertRates(served(shared(20), {("a", RENEWAL): 200, ("b", ORDINARY): 30}), [10, 10])
 
     def test_neverRefused(self):
-        """From the start of a flood, no request of a quiet share is refused, and no renewal of the flooding one."""
+        """
+        While one sender floods, none of its own renewals and none of a quiet sender's requests are refused, even in the
+        first seconds.
+        """
         for rate in (3, 20):
             for flood in (ORDINARY, MAINTENANCE):
                 demands = {("a", flood): 100, ("a", RENEWAL): 0.5, ("b", ORDINARY): 0.5}
                 self.assertEqual(served(shared(rate), demands, after=0)[1:], [0.5, 0.5])
 
     def test_order(self):
-        """Within a share, ordinary requests get what renewals and anti-entropy leave, also of the share's own limit."""
+        """
+        A sender's renewals and maintenance requests are all served, and its ordinary requests get the rest of the rate.
+        The same holds when the limit is per sender instead of global.
+        """
         demands = {("a", ORDINARY): 100, ("a", MAINTENANCE): 5, ("a", RENEWAL): 5}
         for limit in (shared(20), shared(math.inf, each=20)):
             self.assertRates(served(limit, demands, 220), [10, 5, 5])
 
     def test_each(self):
-        """A share gets no more than its own limit. What it cannot use goes to others."""
+        """
+        No sender gets more than the limit per sender, even if the global rate has room. A refusal names the limit that
+        was reached: C{token} or C{global}.
+        """
         self.assertRates(served(shared(30, each=10), {("a", ORDINARY): 100, ("b", ORDINARY): 100}), [10, 10])
         self.assertEqual(shared(30, each=0).refusal("a", RENEWAL, 0.0), "token")
         self.assertEqual(shared(0, each=30).refusal("a", RENEWAL, 0.0), "global")
 
     def test_total(self):
-        """All shares together never get more than the burst and the rate."""
+        """Many senders together never get more than the burst of 50 requests plus the rate of 5 a second."""
         rng, limit, now, count = Random(1), shared(5), 0.0, 0
         for _ in range(20_000):
             now += rng.expovariate(200)
@@ -109,7 +127,7 @@ class SharedRateTests(SynchronousTestCase):
             self.assertLessEqual(count, 50 + 5 * now + 1e-6)
 
     def test_memory(self):
-        """The number of shares is limited."""
+        """The limiter remembers at most C{SHARES_MAX} senders."""
         limit = shared(1000)
         for number in range(SHARES_MAX + 10):
             limit.refusal(str(number), ORDINARY, number / 100)

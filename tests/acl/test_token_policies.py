@@ -36,15 +36,18 @@ class GrantedTests(SynchronousTestCase):
         return [one.rules or one.id for one in policies_of(token, roles.get, POLICIES.get, "dc1")]
 
     def test_links(self) -> None:
-        """Policies are unique; missing ones and those for other datacenters are ignored; roles add theirs."""
+        """
+        A token gets its own policies and those of its roles, each once. Missing policies, missing roles and policies
+        for other datacenters are ignored.
+        """
         token = ACLToken(policies=(ACLLink(id="q"), ACLLink(id="far"), ACLLink(id="gone")), roles=(ACLLink(id="r"),))
         self.assertEqual(self.rules(token, r=ACLRole(policies=(ACLLink(id="p"), ACLLink(id="q")))), ["p", "q"])
         self.assertEqual(self.rules(token), ["q"])
 
     def test_identities(self) -> None:
         """
-        A service identity includes its sidecar and read access to others; node identities are similar; both apply in
-        their datacenters.
+        A service identity allows writing the service and its sidecar proxy, and a node identity allows writing the
+        node. Identities for other datacenters allow no writes. All services and nodes are readable.
         """
         token = ACLToken(
             service_identities=(
@@ -63,7 +66,10 @@ class GrantedTests(SynchronousTestCase):
         self.assertTrue(who.may("read", "service", "any") and who.may("read", "node", "any"))
 
     def test_templates(self) -> None:
-        """A template gives its rules once; of two that differ in their datacenters, the first counts."""
+        """
+        A template that a token lists twice gives its rules once. If the two entries differ in their datacenters, only
+        the first entry decides whether the rules apply.
+        """
         token = ACLToken(templated_policies=(templated("dns"), templated("node", "n"), templated("node", "n", "dc1")))
         dns, node = self.rules(token)
         self.assertIn('query_prefix "" {', dns)
@@ -78,7 +84,10 @@ class GrantedTests(SynchronousTestCase):
         self.assertIsNone(synthetic_policy(templated("service")))
 
     def test_names(self) -> None:
-        """The policy of a template has the same name as in Consul."""
+        """
+        The ID of a policy from a template is its rules in hexadecimal plus a fixed suffix, and its name is
+        C{synthetic-policy-} plus the ID, as in Consul.
+        """
         made = synthetic_policy(templated("dns"))
         assert made is not None
         self.assertEqual(made.name, f"synthetic-policy-{made.id}")

@@ -34,7 +34,10 @@ class Cloud:
 
 class StartTests(DatacenterTestCase):
     def test_configured(self) -> None:
-        """The client gets the settings, a token for its node and a certificate, and registers."""
+        """
+        A client with C{auto_config} receives the server's gossip, ACL and TLS settings, a token for its node and a
+        certificate with the requested names. No secret appears in the log or in C{/v1/agent/self}.
+        """
         self.create(primary_datacenter="dc1")
         self.server.configuration["acl"] |= {"down_policy": "deny", "token_ttl": "7s", "enable_key_list_policy": True}
         self.server.configuration["tls"]["internal_rpc"]["tls_min_version"] = "TLSv1_3"
@@ -71,7 +74,10 @@ class StartTests(DatacenterTestCase):
 
     @slow
     def test_followerWithServerDown(self) -> None:
-        """The first address is a failed server, the second a follower. Later the client outlives that leader."""
+        """
+        A client whose first server address is down gets its certificate from the second, a follower. After the leader
+        fails, the client still registers, and still has only one token.
+        """
         self.create(3)
         leader = self.start_servers()
         down, follower = [server for server in self.cluster.servers if server is not leader]
@@ -112,7 +118,10 @@ class StartTests(DatacenterTestCase):
 
     @slow
     def test_stopWhileWaiting(self) -> None:
-        """A stop ends the attempts, during a call and during a pause."""
+        """
+        Stopping a client that cannot reach the servers ends its attempts without a failure, both during a call (after 1
+        second) and in the pause after a failed call (after 30.5 seconds).
+        """
         self.create(3)
         self.start_servers()
         self.cluster.part(["client1"], [server.name for server in self.cluster.servers])
@@ -129,7 +138,7 @@ class StartTests(DatacenterTestCase):
             self.client.kill()
 
     def test_cloudAutoJoin(self) -> None:
-        """An address may name a provider, whose secrets are not shown."""
+        """A server address may name a cloud provider, and C{/v1/agent/self} hides the provider's secret key."""
         self.create(plugins=(Cloud(),))
         self.settings["server_addresses"] = ["provider=cloud secret_key=hush"]
         self.start()
@@ -172,7 +181,10 @@ class StartTests(DatacenterTestCase):
         self.assertEqual(agent.tokens.agent, self.node_tokens()[0]["SecretID"])
 
     def test_conflict(self) -> None:
-        """Settings that do not fit together end the agent. The response is kept for the next start."""
+        """
+        A client fails to start if its minimum TLS version conflicts with the cipher suite from the servers. Once its
+        setting is removed, it starts and registers without getting a second token.
+        """
         self.create()
         suite = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
         self.server.configuration["tls"]["internal_rpc"]["tls_cipher_suites"] = suite
@@ -215,7 +227,10 @@ class FileTests(DatacenterTestCase):
         self.start()
 
     def test_restart(self) -> None:
-        """With the file, the client starts without servers and without a valid JWT. Only its owner can read that."""
+        """
+        A client restarts from its stored response while the server is down and its JWT is invalid, and keeps its
+        certificate and token. Only the owner can read the file.
+        """
         self.assertEqual(self.file.stat().st_mode & 0o777, 0o600)
         before = self.serial_number()
         self.server.kill()
@@ -267,7 +282,7 @@ class FileTests(DatacenterTestCase):
         self.assertEqual(self.serial_number(), after)
 
     def test_otherCluster(self) -> None:
-        """Servers that were set up anew refuse the stored certificate. The client gets another one, and a token."""
+        """A client with a stored response registers again after its server was rebuilt without its data."""
         self.server.kill()
         self.server.rebuild("0e0f3a52-5a5c-4f5b-8f0e-2f3a525a5c4f")
         self.start()
@@ -275,7 +290,10 @@ class FileTests(DatacenterTestCase):
         self.assert_registers()
 
     def test_changedNames(self) -> None:
-        """The certificate is replaced once when its names have changed, and the token stays."""
+        """
+        A restart with changed C{dns_sans} replaces the certificate, and a further restart with the same names keeps it.
+        No second token is created.
+        """
         self.client.cache_disk = CacheDisk()
         serial_numbers = []
         for names in ([], ["a.example"], ["a.example"]):
@@ -327,7 +345,10 @@ class ExpiryTests(DatacenterTestCase):
         self.assertEqual(self.node_tokens(), [self.token])
 
     def test_tokenDeleted(self) -> None:
-        """Without its token, the certificate expires. With a valid JWT, the client then gets both again."""
+        """
+        A client whose token was deleted cannot replace its certificate while its JWT is expired. After a reload with a
+        valid JWT, it gets a new certificate and a new token, and stores the token.
+        """
         self.server.ask("DELETE", f"/v1/acl/token/{self.token['AccessorID']}", headers=ROOT)
         self.settings["intro_token"] = intro_token("client1", exp=1)
         self.cluster.result(self.agent.reloading.reload())
@@ -343,7 +364,10 @@ class ExpiryTests(DatacenterTestCase):
         self.assertEqual(decode_file(self.file.read_bytes()).settings["acl.tokens.agent"], token["SecretID"])
 
     def test_wrongClock(self) -> None:
-        """If even new certificates seem expired, the client asks once a minute, and gets no more tokens."""
+        """
+        If the client's clock is so far ahead that even new certificates seem expired, the client requests its
+        configuration about once a minute and keeps its one token.
+        """
         self.client.wall_offset += 7200
         self.cluster.advance(300)
         self.assertIn(len(self.logged("auto_config: configured")), (5, 6))

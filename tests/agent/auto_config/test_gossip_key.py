@@ -47,14 +47,20 @@ class RotationTests(DatacenterTestCase):
         return [b64encode(key).decode() for key in self.client.agent.pools.lan.keyring.keys]
 
     def test_missed(self) -> None:
-        """An agent that was off fetches the new key, and returns without the old one."""
+        """
+        A client that was off while the gossip key was rotated registers again after its start, and has only the new
+        key.
+        """
         self.miss_rotation()
         self.start_client()
         self.assert_registers()
         self.assertEqual(self.keys(), [NEW_KEY])
 
     def test_fetchedKeyIsStored(self) -> None:
-        """The next start needs no JWT, with or without a keyring file."""
+        """
+        A client that has fetched the rotated gossip key still has it after a restart with an invalid JWT, with or
+        without a keyring file.
+        """
         self.miss_rotation()
         self.start_client()
         self.settings["intro_token"] = "expired"
@@ -64,7 +70,10 @@ class RotationTests(DatacenterTestCase):
             self.assertEqual(self.keys(), [NEW_KEY])
 
     def test_fetchedAtStart(self) -> None:
-        """The key of a first response overrides the keyring file, without a second request."""
+        """
+        A client that missed a rotation and lost its stored response takes the new gossip key from one request at its
+        start, although its keyring file has the old key.
+        """
         self.miss_rotation()
         self.file.unlink()
         self.start_client()

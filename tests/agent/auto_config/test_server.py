@@ -91,7 +91,10 @@ class ServerTests(DatacenterTestCase):
         self.assertEqual(self.ask(csr=csr(web), jwt=intro_token("web") + "\n").signed.issued_cert.agent, "web")
 
     def test_nodeNames(self) -> None:
-        """A name cannot have the syntax of assertions, regular expressions or ACL rules, even if the JWT has it."""
+        """
+        The server refuses a node name that is empty, too long, not ASCII, or has the syntax of assertions or regular
+        expressions, even if the JWT names it. C{Web_1.example} is accepted.
+        """
         self.create()
         self.start_servers()
         for name in ("", 'a" or "b', "a`b", "a b", "web\n", r"\x77eb", "a|b", ".*", "(a)", "${node}", "é", "a" * 257):
@@ -101,7 +104,10 @@ class ServerTests(DatacenterTestCase):
         )
 
     def test_assertionsAndLeeway(self) -> None:
-        """All assertions must hold, also those about lists. The leeways apply."""
+        """
+        A JWT is refused if an assertion about a list claim fails or if it has expired. A JWT that lacks C{exp} or
+        C{nbf} is accepted when its other time is 400 seconds away, within the leeway of ten minutes.
+        """
         settings = authorization(
             list_claim_mappings={"/host/groups": "groups"},
             claim_assertions=['value.node_name == "${node}"', '"agents" in list.groups'],
@@ -119,7 +125,9 @@ class ServerTests(DatacenterTestCase):
             self.assertEqual(self.ask(jwt=intro_token("web", host=host, **times)).settings["node_name"], "web")
 
     def test_keysFromURL(self) -> None:
-        """The keys can come from C{jwks_url}, and C{jwt_supported_algs} applies to them."""
+        """
+        The server verifies JWTs with keys from C{jwks_url}, but only if C{jwt_supported_algs} includes their algorithm.
+        """
         url = "http://10.255.0.1:8080/"
         self.create()
         keys = Data(json.dumps({"keys": [json.loads(ECAlgorithm.to_jwk(KEY.public_key()))]}).encode(), "text/json")
@@ -156,7 +164,10 @@ class ServerTests(DatacenterTestCase):
 
     @slow
     def test_manyAtFollower(self) -> None:
-        """A follower forwards only some requests at a time: the leader limits the connections of each address."""
+        """
+        A follower forwards at most C{FORWARDED_MAX} requests at a time and refuses the rest. A second burst of requests
+        gets the same result.
+        """
         self.create(3)
         leader = self.start_servers()
         follower = next(server for server in self.cluster.servers if server is not leader)
@@ -168,7 +179,10 @@ class ServerTests(DatacenterTestCase):
             self.assertEqual(errors, [f"this server forwards {FORWARDED_MAX} requests for auto_config already"] * 5)
 
     def test_onlyOwnTokenIsKept(self) -> None:
-        """A request gets its token back only if that was made for this node."""
+        """
+        A node that sends the token that was made for it gets that token back. A node that sends another node's token or
+        the management token gets a different one.
+        """
         self.create()
         self.start_servers()
         web = str(self.ask().settings["acl.tokens.agent"])

@@ -17,7 +17,10 @@ _CLIENT = 'tls { internal_rpc { verify_outgoing = true } } auto_config { enabled
 
 class SettingsTests(ConfigurationTestCase):
     def test_environmentVariable(self) -> None:
-        """The variable is enough, and replaces the setting with a warning."""
+        """
+        C{CONSUL_INTRO_TOKEN} supplies the intro token. If C{intro_token} or C{intro_token_file} is set too, the
+        variable wins and there is a warning.
+        """
         host = replace(host_info(), environment={"CONSUL_INTRO_TOKEN": "variable"})
         for more, warning in (
             ("", ""),
@@ -74,6 +77,8 @@ class SettingsTests(ConfigurationTestCase):
             self.assertIn(reason, str(self.assertRaises(ConfigurationError, self.validate_server, **static)))
 
     def test_allowReuse(self) -> None:
-        """A JWT can always be used again, so the other value is named in a warning."""
+        """
+        C{allow_reuse = false} causes a warning, because a JWT can always be used again. The value C{true} causes none.
+        """
         for allowed in (True, False):
             self.assertEqual("allow_reuse" in "".join(self.validate_server(allow_reuse=allowed)), not allowed)

@@ -78,7 +78,10 @@ class AutoEncryptTests(Files):
         return str(self.client.agent.tls.issued_identity.chain[0].get_serial_number())
 
     def test_given(self) -> None:
-        """The client gets a certificate, and then uses normal RPC; without it, the server refuses all connections."""
+        """
+        A client with C{auto_encrypt} can write a key, and takes C{verify_server_hostname} from the server. After a
+        restart without C{auto_encrypt}, its read fails with status 500.
+        """
         client = self.start()
         self.assertEqual(client.ask("PUT", "/v1/kv/a", "1").text, "true")
         assert client.agent is not None
@@ -90,7 +93,9 @@ class AutoEncryptTests(Files):
         self.assertEqual(client.ask("GET", "/v1/kv/a").status, 500)
 
     def test_envoys(self) -> None:
-        """With C{tls.grpc.use_auto_cert}, Envoys can connect with TLS by this certificate."""
+        """
+        With C{tls.grpc.use_auto_cert}, the client's gRPC TLS port presents the certificate that the servers issued.
+        """
         self.client.configuration["ports"] = {"grpc_tls": 8503}
         self.client.configuration["tls"]["grpc"] = {"use_auto_cert": True}
         client = self.start()
@@ -156,7 +161,10 @@ class AutoEncryptTests(Files):
 
     @slow
     def test_renewed(self) -> None:
-        """The certificate is renewed before it expires."""
+        """
+        A client keeps its one-hour certificate for the first 57 % of the hour, has a new one at 91 %, and can write
+        with it.
+        """
         self.quiet()
         client = self.start()
         first = self.shown()
@@ -168,7 +176,10 @@ class AutoEncryptTests(Files):
 
     @slow
     def test_expired(self) -> None:
-        """A client that was disconnected until its certificate expired requests a first one again."""
+        """
+        A client that was cut off from the server until its certificate expired gets a new one after the network is
+        repaired.
+        """
         self.quiet()
         self.start()
         first = self.shown()
@@ -219,7 +230,10 @@ class AutoEncryptTests(Files):
         self.assertEqual(self.client.ask("PUT", "/v1/kv/a", "1").text, "true")
 
     def test_refused(self) -> None:
-        """Servers without auto_encrypt issue no certificates; one from an impostor is refused."""
+        """
+        A client gets no certificate from a server without C{auto_encrypt}, nor from a server whose own certificate is
+        from another CA.
+        """
         del self.server.configuration["auto_encrypt"]
         self.start()
         assert self.client.agent is not None
@@ -232,12 +246,15 @@ class AutoEncryptTests(Files):
         self.assertFalse(self.client.agent.tls.issued_identity.chain)
 
     def test_nameOfServer(self) -> None:
-        """C{dns_san} cannot cover the name of a server."""
+        """A client gets no certificate if its C{dns_san} has a wildcard that covers the name of the servers."""
         self.client.configuration["auto_encrypt"]["dns_san"] = ["*.dc1.consul"]
         self.assertFalse(self.start().agent.tls.issued_identity.chain)
 
     def test_nothingElse(self) -> None:
-        """A client without a certificate can request one, and nothing else."""
+        """
+        On a connection without a client certificate, the server does not know C{KVS.Get}, but handles
+        C{AutoEncrypt.Sign}: the empty request fails only for its missing datacenter.
+        """
         client = self.start().agent
         assert client is not None
         dialer = Dialer(self.cluster.client, client.tls.outgoing)

@@ -46,7 +46,10 @@ class SettingTests(ConfigurationTestCase, Files):
     """The setting, and what OpenSSL can apply."""
 
     def test_blocks(self):
-        """A block's own list comes first, then that of C{defaults}, then the default of its minimum version."""
+        """
+        A TLS block uses its own list of curves, or else that of C{defaults}. Without either, a minimum of TLS 1.3
+        selects the hybrid curve and X25519, and otherwise the list is empty.
+        """
         tls = self.load(
             hcl='tls { defaults { tls_ecdh_curves = "P-384, X25519" } grpc { tls_ecdh_curves = "P-521" } }'
         ).tls
@@ -55,14 +58,14 @@ class SettingTests(ConfigurationTestCase, Files):
         self.assertEqual((tls.https.curves, tls.grpc.curves), ((HYBRID, "X25519"), ()))
 
     def test_unknown(self):
-        """OpenSSL's syntax for lists is refused like any unknown name."""
+        """C{tls_ecdh_curves} is refused if it has an unknown or empty name, or uses OpenSSL's own syntax for lists."""
         for text in ("P-123", "X25519:P-256", "DEFAULT", "X25519,"):
             hcl = f'tls {{ https {{ tls_ecdh_curves = "{text}" }} }}'
             error = self.assertRaises(ConfigurationError, self.load, hcl=hcl)
             self.assertIn("tls.https.tls_ecdh_curves: invalid TLS ECDH curves", str(error))
 
     def test_missingInOpenSSL(self):
-        """A missing curve is logged once, and a list without any other is refused."""
+        """A configured curve that OpenSSL lacks is logged once. A list that has only that curve is refused."""
         set_list = curves._set_list
         self.patch(curves, "_set_list", lambda context, names: HYBRID not in names and set_list(context, names))
         curves._is_available.cache_clear()
@@ -81,7 +84,10 @@ class SettingTests(ConfigurationTestCase, Files):
         self.assertEqual({suite.replace("_", "-").partition("-")[0] for suite in suites}, {"TLS", "ECDHE"})
 
     def test_checks(self):
-        """Checks offer only the agent's curves if they use its TLS settings."""
+        """
+        Health checks are limited to the agent's curves only with C{enable_agent_tls_for_checks}: only then does a
+        handshake with a server that needs another curve fail.
+        """
         server = server_options(
             identity(**self.files(SERVER), ca_path=""), verify_incoming=False, curves=("X25519",)
         ).getContext()

@@ -47,7 +47,10 @@ class ExpiryTests(SynchronousTestCase):
         self.assertEqual(self.said, [])
 
     def test_renewing(self) -> None:
-        """A certificate counts as being renewed until the latest time for that has passed."""
+        """
+        The gauge C{agent.tls.cert.renewing} is 1 at up to 90 % of the lifetime of a certificate that the servers renew.
+        The gauge is 0 at 95 %, and for a certificate that they do not renew.
+        """
         for renewed, hours, value in ((True, 1, 1), (True, 0.9 * HOURS, 1), (True, 0.95 * HOURS, 0), (False, 1, 0)):
             expiry = CertificateExpiry(lambda: SERVER[0], lambda at=hours: BEGAN + at * 3600, Clock(), renewed=renewed)
             self.assertIn(Gauge("agent.tls.cert.renewing", value), expiry.gauges())
@@ -64,7 +67,10 @@ class ThresholdTests(SynchronousTestCase):
     """C{telemetry.certificate}."""
 
     def test_levels(self):
-        """A certificate with a long life is logged at the level of the nearest threshold."""
+        """
+        With thresholds of 3, 21 and 60 days, a certificate's coming expiry is logged as an error, a warning or
+        information when fewer days are left, and not at all before that.
+        """
         expiry = CertificateExpiry(lambda: None, lambda: 0.0, Clock(), days=(3, 21, 60))
         levels = [expiry._level(365 * 86400, days * 86400) for days in (2, 20, 59, 61)]
         self.assertEqual([level and level.name for level in levels], ["error", "warn", "info", None])

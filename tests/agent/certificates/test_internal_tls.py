@@ -66,7 +66,10 @@ class SettingsTests(ConfigurationTestCase, Files):
         self.assertEqual(seen, ["kept"])
 
     def test_clientCertificates(self) -> None:
-        """C{verify_incoming} requires a certificate from the CA, except for byte 7."""
+        """
+        With C{verify_incoming}, a server refuses a caller without a certificate or with one from another CA. Only the
+        insecure kind of connection, on which clients ask for their first certificate, needs none.
+        """
         server = self.tls(SERVER, verify_incoming=True)
         shake(self.tls(CLIENT, verify_outgoing=True), server)
         anonymous = self.tls(verify_outgoing=True)
@@ -75,7 +78,7 @@ class SettingsTests(ConfigurationTestCase, Files):
         self.assertRaises(SSL.Error, shake, self.tls(STRANGER, verify_outgoing=True), server)
 
     def test_anotherAuthority(self) -> None:
-        """During a change of the CA, one file may contain both."""
+        """A server whose C{ca_file} holds two CAs accepts certificates from both."""
         both = self.files()["ca_file"]
         with open(both, "ab") as file:
             file.write(certificate_pem(MESH[0]))
@@ -99,7 +102,7 @@ class SettingsTests(ConfigurationTestCase, Files):
         self.assertRaises(SSL.Error, shake, self.tls(CLIENT, verify_outgoing=True), self.tls(STRANGER))
 
     def test_versions(self) -> None:
-        """C{tls_min_version} applies on both sides."""
+        """A caller with TLS 1.3 as its C{tls_min_version} connects with TLS 1.3."""
         modern = self.tls(SERVER, tls_min_version="TLSv1_3", verify_outgoing=True)
         client, _ = shake(modern, self.tls(SERVER))
         self.assertEqual(client.get_protocol_version_name(), "TLSv1.3")
@@ -125,7 +128,10 @@ class SettingsTests(ConfigurationTestCase, Files):
         self.assertEqual(lenient.server_problem(connection), "")
 
     def test_misnamed(self) -> None:
-        """A server whose certificate others would refuse logs this at its start, and at every reload."""
+        """
+        A server that verifies host names logs one message if its own certificate lacks the name of a server, and none
+        if it has the name or does not verify names.
+        """
         said: list[str] = []
         observer = lambda event: said.append(formatEvent(event))  # noqa: E731
         globalLogPublisher.addObserver(observer)
@@ -139,8 +145,8 @@ class SettingsTests(ConfigurationTestCase, Files):
 
     def test_given(self) -> None:
         """
-        The certificate that servers issue for a client is used for connections to them instead of its own, and their
-        CAs are trusted in addition.
+        A client with C{auto_encrypt} can make only insecure connections until it receives a certificate. Then it makes
+        verified ones, and refuses servers of another datacenter or CA.
         """
         client = InternalTLS(self.load(hcl="auto_encrypt { tls = true }"))
         server = self.tls(SERVER, verify_incoming=True)
@@ -153,7 +159,10 @@ class SettingsTests(ConfigurationTestCase, Files):
         self.assertRaises(SSL.Error, shake, client, self.tls(STRANGER))
 
     def test_pretender(self) -> None:
-        """The service mesh CA signs any requested name, so its certificates are not accepted for servers."""
+        """
+        Agents refuse a server whose certificate is from the service mesh CA, which signs any requested name. A client
+        accepts it only if the servers have no CA of their own.
+        """
         client = InternalTLS(self.load(hcl="auto_encrypt { tls = true }"))
         client.receive(shown(CLIENT, CA, MESH), shown(CLIENT, CA).trusted, verify_server_hostname=True)
         server = self.tls(SERVER, **VERIFIED)
@@ -166,7 +175,10 @@ class SettingsTests(ConfigurationTestCase, Files):
         shake(client, self.tls(PRETENDER))
 
     def test_prepared(self) -> None:
-        """A configuration is checked first, and applied only if it is valid."""
+        """
+        New TLS settings take effect only when the function that C{prepare} returns is called. Invalid settings are
+        refused and change nothing.
+        """
         tls = self.tls(SERVER)
         before = tls.incoming
         good, bad = self.settings(SERVER, **VERIFIED), self.settings(SERVER, cert_file="x")

@@ -22,7 +22,10 @@ class LeafMetricTests(OperatedTestCase):
         return client
 
     def test_renewals(self):
-        """Failed renewals are reported by their reason, until one succeeds."""
+        """
+        The metrics show when a service's certificate expires, and count failed renewals by their reason. A successful
+        renewal resets the gauge for failures.
+        """
         client = self.client()
         self.assertApproximates(self.values(client)["cert_expiry"], 72 * 3600, 300)
         leaves = client.agent._requests.leaves

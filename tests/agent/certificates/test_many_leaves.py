@@ -19,7 +19,9 @@ class ManyLeavesTests(SynchronousTestCase):
     """See L{ConcurrencyLimit}."""
 
     def test_withinRateLimit(self) -> None:
-        """One agent does not send more requests than the CA's default rate limit lets wait."""
+        """
+        Sixty requests for certificates at once through one client agent all succeed under the CA's default rate limit.
+        """
         cluster = MemoryCluster(1, 1).start()
         self.addCleanup(cluster.stop)
         cluster.advance(3)
@@ -27,7 +29,9 @@ class ManyLeavesTests(SynchronousTestCase):
         self.assertEqual({response.status for response in cluster.result(gatherResults(requests))}, {200})
 
     def test_oneSync(self) -> None:
-        """The serial number and the index of a certificate are stored with the same sync."""
+        """
+        Signing a certificate takes the time of one disk sync, not one for the serial number and another for the index.
+        """
         cluster = MemoryCluster(1, 1).start()
         self.addCleanup(cluster.stop)
         cluster.advance(3)
@@ -37,7 +41,7 @@ class ManyLeavesTests(SynchronousTestCase):
         self.assertEqual((response.status, (cluster.clock.seconds() - started) // 0.2), (200, 1))
 
     def test_fullDisk(self) -> None:
-        """If neither can be stored, the client gets the error, and none is left unhandled."""
+        """If the server's disk is full, a request for a certificate gets an error that says so."""
         cluster = MemoryCluster(1, 1).start()
         self.addCleanup(cluster.stop)
         cluster.advance(3)
@@ -60,7 +64,10 @@ class ManyLeavesTests(SynchronousTestCase):
         self.assertEqual({call.args[1].service for call in save.call_args_list}, {"web"})
 
     def test_order(self) -> None:
-        """Waiting tasks start in their order, in a later turn, however many of them end at once."""
+        """
+        Tasks that wait at a L{ConcurrencyLimit} start in their order, and only in a later turn of the reactor, even if
+        2,000 of them wait.
+        """
         clock, started = Clock(), []
         limit, first_done = ConcurrencyLimit(1, clock), Deferred[None]()
 

@@ -92,7 +92,10 @@ class PeerTests(ConfigurationTestCase, Files):
         self.assertIn(CA[0], tls.authorities)
 
     def test_forgedSignatureWhenSecured(self):
-        """A secured agent refuses that too. A connection without a handshake is no server's."""
+        """
+        An agent with C{-secure} refuses a certificate that the cluster's key has not signed. A connection without a
+        handshake does not count as a server's, since it has no certificate.
+        """
         cluster, key = cluster_of("dc1"), key_of("a")
         pem = sign_agent(cluster, "server", "a", caller("a").public_key, (), NOW, Random(1).randbytes)
         credentials = credentials_for(cluster, "server", pem, "dc1", "", "", ())
@@ -105,14 +108,20 @@ class PeerTests(ConfigurationTestCase, Files):
             self.assertEqual(tls.server_problem(connection), "it has no certificate")
 
     def test_usages(self):
-        """A certificate with usages needs both."""
+        """
+        A certificate with extended key usages is valid for an agent with both server and client authentication, but not
+        with server authentication alone.
+        """
         both = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         for usages in (both, both[:1]):
             certificate = resigned(SERVER[0], CA[1], x509.ExtendedKeyUsage(usages))
             self.assertEqual(bool(identity_problem(shown((certificate, SERVER[1]), CA))), usages != both)
 
     def test_names(self):
-        """A name is verified if that is configured, and always through mesh gateways."""
+        """
+        An outgoing connection verifies the server's name only with C{verify_server_hostname}. A connection from a
+        remote server through a mesh gateway needs a server's name in either case.
+        """
         for verifies in (True, False):
             tls, client = self.tls(verify_server_hostname=verifies), self.tls(CLIENT).mutual("datacenter")
             self.assertEqual(bool(refusal(tls.as_configured("dc1"), client)), verifies)
@@ -139,7 +148,10 @@ class PeerTests(ConfigurationTestCase, Files):
         tls.prepare(configuration)
 
     def test_acceptance(self):
-        """Servers are asked until TLS has worked, or the answer is no longer needed. The best result counts."""
+        """
+        The check whether servers accept TLS stops at the first server that responds, and asks none if it is no longer
+        needed. A lost call outweighs unreachable servers in the result.
+        """
         errors = {"lost": CallLost(), "off": ServerUnreachable(), "no roots": RemoteError("")}
         self.patch(acceptance, "one_shot_call", lambda dialer, clock, peer, *call: fail(errors[peer.address]))
         for addresses, is_needed, result in (

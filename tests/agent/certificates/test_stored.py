@@ -91,7 +91,10 @@ class OwnCertificateTests(_Restarts):
         self.assertEqual(self.certificate(), second)
 
     def test_withoutServers(self):
-        """The ports open at once, and the certificate stays when the servers return."""
+        """
+        A client that restarts while the server is down opens its ports at once with its stored certificate, and keeps
+        that certificate when the server returns.
+        """
         self.start()
         self.server.kill()
         self.reboot()
@@ -104,7 +107,7 @@ class OwnCertificateTests(_Restarts):
         self.assertEqual((self.certificate(), self.client.agent.stored.in_use), (self.first, 0))
 
     def test_poolNotOpen(self):
-        """The first pause begins before the gossip pool has read its files."""
+        """The time over which certificate requests are spread is 0 while the gossip pool has no node yet."""
         self.start()
         with patch.object(self.client.agent.pools.lan, "node", None):
             self.assertEqual(self.client.agent._requests.signing.spread(), 0)
@@ -123,7 +126,10 @@ class OwnCertificateTests(_Restarts):
         self.cluster.until(lambda: self.certificate() is not None, 10)
 
     def test_names(self):
-        """With other names, the stored certificate counts only until a server responds."""
+        """
+        After a change of C{dns_san}, a client starts with its stored certificate while the server is down, and gets one
+        with the new name when the server returns.
+        """
         self.start()
         self.server.kill()
         self.client.configuration["auto_encrypt"]["dns_san"] = ["web.example"]
@@ -137,7 +143,7 @@ class OwnCertificateTests(_Restarts):
         self.assertIn("web.example", names.value.get_values_for_type(x509.DNSName))
 
     def test_renamed(self):
-        """A node with another name does not use it."""
+        """A client that restarts under another node name does not use its stored certificate."""
         self.start()
         self.server.kill()
         self.client.configuration["node_name"] = "other"
@@ -155,7 +161,10 @@ class OwnCertificateTests(_Restarts):
 
     @slow
     def test_refused(self):
-        """The servers were set up anew, and refuse the certificate."""
+        """
+        A client replaces its stored certificate after its server was rebuilt without its data and refuses that
+        certificate.
+        """
         self.start()
         self.rebuild_server()
         self.reboot()
@@ -163,7 +172,10 @@ class OwnCertificateTests(_Restarts):
 
     @slow
     def test_outdatedRoots(self):
-        """The roots of the old cluster are no reason to renew the first certificate of the new one."""
+        """
+        After its server was rebuilt, a restarted client gets one new certificate, and does not replace it again because
+        of the old cluster's stored roots.
+        """
         self.start()
         self.rebuild_server()
         self.reboot()
@@ -173,7 +185,10 @@ class OwnCertificateTests(_Restarts):
         self.assertEqual(self.certificate(), second)
 
     def test_otherCluster(self):
-        """Servers that verify no clients are recognized by their roots."""
+        """
+        A client replaces its stored certificate after its server was rebuilt, even if the server does not verify the
+        certificates of clients.
+        """
         self.server.configuration["tls"]["defaults"]["verify_incoming"] = False
         self.start()
         self.rebuild_server()
@@ -182,7 +197,10 @@ class OwnCertificateTests(_Restarts):
 
     @slow
     def test_storedAuthority(self):
-        """Without C{ca_file}, the stored CA does not keep the client from servers with another one."""
+        """
+        A client without C{ca_file} gets a new certificate after a restart, although its rebuilt server has another CA
+        than the stored one.
+        """
         self.client.configuration["tls"] = {}
         self.start()
         self.server.configuration["tls"]["defaults"].update(
@@ -206,7 +224,10 @@ class OwnCertificateTests(_Restarts):
         self.assertEqual(self.certificate(), self.first)
 
     def test_settingsOfServers(self):
-        """What the servers have changed meanwhile arrives with the next renewal."""
+        """
+        A client with a stored certificate learns that the server has turned C{verify_server_hostname} on at the next
+        renewal, not at its restart.
+        """
         self.server.configuration["tls"] = {"defaults": {**self.files(SERVER, CA), "verify_incoming": True}}
         self.start()
         self.server.kill()
@@ -256,7 +277,10 @@ class LeafTests(_WithService):
     """Leaf certificates."""
 
     def test_withoutServers(self):
-        """Only the token that has got it gets it, with its age. It is not renewed when the servers return."""
+        """
+        While the server is down, a restarted client returns the stored certificate and its age, but only to the token
+        that had fetched it. The certificate stays when the server returns, and the token's secret is not on the disk.
+        """
         self.start()
         self.reboot_alone(100)
         response = self.leaf()
@@ -278,7 +302,10 @@ class LeafTests(_WithService):
         self.assertEqual(self.leaf().status, 500)
 
     def test_maximumAge(self):
-        """A running agent stops using it and the token at the maximum age."""
+        """
+        While the server is down, a client stops returning a stored certificate once C{cache.persist_max_age} has
+        passed.
+        """
         self.start(down_policy="allow")
         self.client.configuration["cache"] = {"persist_max_age": "30s"}
         self.reboot_alone()
@@ -304,7 +331,10 @@ class LeafTests(_WithService):
         self.cluster.advance(1)
 
     def test_renewedEarly(self):
-        """If it is first used after a root change, it is renewed, also on the disk."""
+        """
+        A stored leaf certificate that is first requested after a change of the root is renewed, and the new one
+        replaces it on the disk.
+        """
         self.change_root_while_unused()
         self.leaf()
         self.cluster.advance(1)
@@ -337,7 +367,10 @@ class LeafTests(_WithService):
         self.assertNotEqual(self.leaf().json()["CertPEM"], self.first)
 
     def test_otherCluster(self):
-        """Even the first request after the restart gets a certificate of the new cluster."""
+        """
+        After its server was rebuilt, a restarted client answers even the first request with a certificate from the new
+        root.
+        """
         self.start()
         self.rebuild_server()
         self.make_token()
@@ -347,7 +380,10 @@ class LeafTests(_WithService):
         read_certificate(self.leaf().json()["CertPEM"]).verify_directly_issued_by(read_certificate(root))
 
     def test_gateways(self):
-        """Gateways have certificates for other names, and tokens that only their Envoys use."""
+        """
+        The certificates of a mesh gateway and of a terminating gateway's service, and the token that the gateway used,
+        still work after a restart while the server is down.
+        """
         self.start()
         for kind in ("mesh-gateway", "terminating-gateway"):
             self.client.configuration["services"].append({"name": kind, "kind": kind, "port": 8443})
@@ -394,7 +430,10 @@ class TokenTests(_WithService):
         self.assertApproximates(self.cluster.clock.now - started, seconds, 0.3)
 
     def test_silentServers(self):
-        """The first request waits for two seconds, and those that follow do not wait."""
+        """
+        If the servers do not respond after a restart, the first request with a stored token succeeds after two seconds,
+        and later ones succeed at once.
+        """
         self.start()
         self.reboot_alone(silent=True)
         self.assert_waits(2)
@@ -404,7 +443,10 @@ class TokenTests(_WithService):
 
     @slow
     def test_noLeader(self):
-        """Servers without a leader do not refuse a token. When they have one, a revocation applies."""
+        """
+        A stored token keeps working while the servers have no leader. Once they have one, deleting the token takes
+        effect.
+        """
         self.start(3)
         self.reboot_alone()
         self.server.start()
@@ -446,7 +488,10 @@ class TokenTests(_WithService):
         self.assert_not_undone(self.narrow, room=0)
 
     def test_hangingDisk(self):
-        """A change waits for a second."""
+        """
+        If the client's disk hangs, a request with a token that has lost its permissions waits for one second, and then
+        no longer sees the service.
+        """
         self.start()
         self.disk.hangs = True
         self.narrow()
@@ -457,7 +502,10 @@ class TokenTests(_WithService):
         self.disk.hangs = False
 
     def test_ended(self):
-        """A stored token expires, also at the maximum age."""
+        """
+        While the server is down, a stored token stops working at its own expiration time, or else at
+        C{cache.persist_max_age}.
+        """
         self.start()
         brief = {"X-Consul-Token": SECRET.replace("7", "8")}
         self.make_token(brief["X-Consul-Token"], ExpirationTTL="1m")
@@ -472,7 +520,10 @@ class TokenTests(_WithService):
         self.assertFalse(self.sees_service())
 
     def test_downPolicy(self):
-        """With a policy that does not extend the cache, the files are deleted."""
+        """
+        A stored token is used with the down policy C{async-cache}. With C{deny}, it is not used and its file is
+        deleted.
+        """
         self.start(down_policy="async-cache")
         self.reboot_alone()
         self.assert_waits(2)
@@ -483,7 +534,10 @@ class TokenTests(_WithService):
         self.assertEqual(self.stored("token"), [])
 
     def test_replaced(self):
-        """A former token of the agent is deleted, and a service has only its last few."""
+        """
+        The agent's former default token no longer works after a restart without servers. Of many tokens that fetched a
+        service's certificate, only a few stay stored, including the newest.
+        """
         self.start(tokens={"default": "root"})
         self.assertTrue(self.sees_service({}))
         self.cluster.advance(1)

@@ -98,7 +98,9 @@ class ReloadTests(Files):
         self.check_watches(cluster["server1"], cluster["dc2-server1"], "dc=dc2")
 
     def test_writes(self) -> None:
-        """Writes at each step of their way succeed, and the leader stays."""
+        """
+        Writes that are under way while a reload turns C{verify_outgoing} on all succeed, and the leader stays the same.
+        """
         cluster = self.start(3, 1, conditions=Conditions(delay=0.02))
         leader, writes = cluster.leader(), []
         for number in range(40):
@@ -125,7 +127,10 @@ class ConsulCallsTests(SynchronousTestCase):
     """The calls that Consul's servers offer only by gRPC."""
 
     def test_onlyReadsEnd(self) -> None:
-        """A read ends, so that it is repeated with TLS. A write goes on waiting."""
+        """
+        When TLS is turned on, a pending gRPC read fails with L{CallLost} so that it can be repeated, while a pending
+        write keeps waiting.
+        """
         cluster, settings = MemoryCluster(0), {}
         cluster.result(cluster.wire.host("consul", "10.9.0.1").listen("tcp:8300", Factory.forProtocol(Protocol)))
         dialer, peer = Dialer(cluster.client, settings.get), Peer("consul", "10.9.0.1:8300", "dc1")

@@ -92,7 +92,10 @@ class ExpiredIntermediateTests(_Agents):
         self.check_accepted(tls)
 
     def test_noValidChain(self) -> None:
-        """A peer is refused if it sends no renewed one, or if the root is not trusted."""
+        """
+        With an expired intermediate certificate in C{ca_file}, a peer is refused if it sends no valid intermediate, or
+        if the root is not trusted.
+        """
         for chain, trusted in ([BELOW], [CA]), ([BELOW, self.expired], [CA]), ([BELOW, MIDDLE], []):
             trusting = self.tls([SERVER], [self.expired, *trusted])
             self.assertFalse(connects(trusting, self.tls(chain, [CA])))
@@ -102,7 +105,10 @@ class RefusalTests(_Agents):
     """The agent names the certificates that OpenSSL refuses."""
 
     def test_sameVerdict(self) -> None:
-        """There is a cause for exactly those with which a handshake fails, at a client agent and at a server."""
+        """
+        C{refused_certificates} reports exactly those certificates with which a real handshake fails: for a client agent
+        in outgoing connections, and for a server in either direction.
+        """
         changes = [
             *(usage(), usage(signs=True), usage(encrypts=True), usage(agrees=True), usage(encrypts=True, agrees=True)),
             *map(netscape_type, (0x80, 0x40, 0xC0, 0x20)),
@@ -118,20 +124,28 @@ class RefusalTests(_Agents):
             self.assertEqual(named, [not calls, not (calls and serves)], (change, key))
 
     def test_renewedRoot(self) -> None:
-        """An intermediate certificate may name the old serial number too. That is harmless if it is trusted itself."""
+        """
+        An intermediate certificate that names the serial number of a replaced root is reported, unless the intermediate
+        is itself trusted.
+        """
         chain, renewed = [BELOW, reissue(MIDDLE, CA, naming(CA)), CA], reissue(CA, CA)
         ((_, cause),) = refused_certificates(self.settings(chain, [renewed]))
         self.assertIn("serial number", cause)
         self.assertEqual([*refused_certificates(self.settings(chain, [renewed, chain[1]]))], [])
 
     def test_start(self) -> None:
-        """The agent starts, with a warning that names the file and the cause."""
+        """
+        A certificate whose key usage lacks C{digitalSignature} passes validation with a warning that names the file and
+        the cause.
+        """
         settings = self.settings([reissue(CLIENT, CA, usage(encrypts=True))], [CA], f"-data-dir={self.mktemp()}")
         (warning,) = validate_configuration(settings, Clock()).warnings
         self.assertRegex(warning, f"{settings.tls.internal_rpc.cert_file}.*key usage lacks digitalSignature")
 
     def test_migrateCheck(self) -> None:
-        """C{migrate check} names them too."""
+        """
+        C{migrate check} names the file and the cause for a certificate whose C{nsCertType} does not allow clients.
+        """
         text = self.text([reissue(CLIENT, CA, netscape_type(0x40))], [CA])
         address = self.write("address.hcl", 'bind_addr = "127.0.0.1"')
         _, (problem,) = check_files([self.write("tls.json", text), address])
@@ -171,7 +185,10 @@ class RemovedAuthorityTests(ConfigurationTestCase, Files):
             self.assertEqual(self.trusts(), [False, True])
 
     def test_listeners(self) -> None:
-        """The other users of the agent's certificate are told, and get it without that CA."""
+        """
+        When a reload removes a CA, C{on_ca_removed} is called once, and the agent's identity no longer has that CA by
+        then.
+        """
         self.start(self.files())
         seen: list[object] = []
         self.tls.on_ca_removed = lambda: seen.append(self.tls.issued_identity.parsed_authorities())
@@ -186,7 +203,7 @@ class RemovedAuthorityTests(ConfigurationTestCase, Files):
         self.assertEqual(self.trusts(), [True, True])
 
     def test_noFile(self) -> None:
-        """Without any configured CA, those of the servers count, and no others."""
+        """After a reload without any configured CA, the client trusts the CAs that the servers sent, and no others."""
         self.start(self.files())
         self.reload({})
         self.assertEqual(self.trusts(), [True, True])

@@ -43,7 +43,10 @@ class ThresholdTests(SynchronousTestCase):
         self.assertEqual(Thresholds(3, 3, 3).next_status(CRITICAL), CRITICAL)
 
     def test_inARow(self) -> None:
-        """Only consecutive results count. A different result restarts the count."""
+        """
+        The status changes only after enough equal results in a row: here two to pass, one failure for a warning and
+        three for critical. A different result restarts the count.
+        """
         next_status = Thresholds(2, 1, 3).next_status
         given = [PASSING, PASSING, CRITICAL, CRITICAL, CRITICAL, PASSING, CRITICAL]
         expected = [PASSING, PASSING, WARNING, WARNING, CRITICAL, None, WARNING]
@@ -99,7 +102,7 @@ class RepeatedTests(SynchronousTestCase):
         self.assertGreaterEqual(self.check.runs, 20)
 
     def test_together(self) -> None:
-        """Many checks start at few times, and none later than its interval."""
+        """The first runs of 1,000 checks are grouped at no more than 200 points in time, all within the interval."""
         for seed in range(1000):
             self.make(seed).start()
         times = {round(call.getTime(), 6) for call in self.clock.getDelayedCalls()}
@@ -121,7 +124,7 @@ class RepeatedTests(SynchronousTestCase):
         self.assertEqual(self.check.runs, 2)
 
     def test_failure(self) -> None:
-        """A check that fails is critical, with what it failed of."""
+        """A check that raises an exception is critical, with the exception's message as its output."""
         self.check.answer = fail(OSError("no such thing"))
         self.repeated.start()
         self.clock.advance(10)
@@ -141,7 +144,10 @@ class RepeatedTests(SynchronousTestCase):
             self.assertEqual(self.notified[-1], (CRITICAL, ""))
 
     def test_timeToEarlyRun(self) -> None:
-        """There is a time to the early run only from its request until it begins."""
+        """
+        C{seconds_to_early_run} returns the remaining time after C{run_within} has requested an early run, and C{None}
+        before the request and once the run has begun.
+        """
         self.check.answer = Deferred()
         self.repeated.start(9)
         self.assertIsNone(self.repeated.seconds_to_early_run())
@@ -151,7 +157,10 @@ class RepeatedTests(SynchronousTestCase):
         self.assertIsNone(self.repeated.seconds_to_early_run())
 
     def test_certain(self) -> None:
-        """A certain result ignores the thresholds."""
+        """
+        A failure that is marked as certain makes the check critical at once, while an ordinary failure must reach the
+        threshold.
+        """
         self.repeated = CheckRunner(
             self.check,  # type: ignore[arg-type]
             10.0,
@@ -240,7 +249,10 @@ class HTTPTests(SynchronousTestCase):
         return data
 
     def test_request(self) -> None:
-        """Method, path, host, headers and body as they were configured; no header can be smuggled in."""
+        """
+        An HTTP check sends the configured method, path, host, headers and body. A line break in a header's value is
+        removed, so it cannot add a header.
+        """
         headers = {"Host": ("other",), "X-A": ("1", "2\r\nX-B: 3")}
         self.check(method="PUT", headers=headers, body="data").run()
         lines = self.sent().split(b"\r\n")
@@ -259,7 +271,10 @@ class HTTPTests(SynchronousTestCase):
         self.assertEqual([one.transport.disconnecting for one in self.network.protocols], [True] * 5)
 
     def test_bodies(self) -> None:
-        """Bodies with a length, in chunks, and ended by the connection. Of a long body, the end is stored."""
+        """
+        An HTTP check reads a body that has a length, is chunked, or ends with the connection, and keeps only the end of
+        a body that is too long.
+        """
         for data, ends in (
             (b"Content-Length: 5\r\n\r\n12345", False),
             (b"Transfer-Encoding: chunked\r\n\r\n3\r\n123\r\n2\r\n45\r\n0\r\n\r\n", False),
@@ -273,7 +288,7 @@ class HTTPTests(SynchronousTestCase):
             self.assertTrue(self.successResultOf(found).output.endswith("Output: 345"))
 
     def test_interim(self) -> None:
-        """A remark before the response is not the response."""
+        """An HTTP check skips a C{100 Continue} and uses the final response."""
         found = self.check().run()
         self.answer(b"HTTP/1.1 100 Continue\r\n\r\n")
         self.assertNoResult(found)
@@ -285,7 +300,10 @@ class HTTPTests(SynchronousTestCase):
         self.answer(b"HTTP/1.1 %d Moved\r\nLocation: %b\r\n\r\n" % (status, location.encode()))
 
     def test_ownPort(self) -> None:
-        """At the check's own port, the method, the headers and the bodies stay. HTTPS at 443 counts as its own."""
+        """
+        After a redirect to the same host and port, an HTTP check sends its method, headers and body again and shows the
+        response. HTTPS on port 443 counts as the same port.
+        """
         for location in ("/ä b", "http://H:81/ä b"):
             found = self.check(method="PUT", headers={"Secret": ("s",)}, body="data").run()
             self.redirect(location, 307)
@@ -297,7 +315,10 @@ class HTTPTests(SynchronousTestCase):
         self.assertEqual(is_other, [False, False, True, True, True])
 
     def test_otherPort(self) -> None:
-        """Another port gets nothing that was configured, and only its status is shown, also after its own redirect."""
+        """
+        After a redirect to another port, an HTTP check sends no configured headers, body or credentials, and its output
+        has no text from that port's response.
+        """
         for response, expected in (
             (b"HTTP/1.1 200 secret\r\n\r\nsecret", "200 OK Output: (not shown after a redirect to port 82)"),
             (b"HTTP/1.1 302 secret\r\nLocation: http://secret/\r\n\r\n", "it leads to another host;"),
@@ -333,7 +354,10 @@ class HTTPTests(SynchronousTestCase):
             self.assertIn(why, result.output)
 
     def test_endlessBody(self) -> None:
-        """The status decides at the timeout, or when the body is too long. A cancelled run has no result."""
+        """
+        If a response's body never ends, the check takes its result from the HTTP status at the timeout or at the size
+        limit. A cancelled run has no result. Each run closes its connection.
+        """
         for end in (lambda: self.network.clock.advance(10), lambda: self.answer(bytes(BODY_BYTES_MAX))):
             found = self.check().run()
             self.answer(b"HTTP/1.1 200 OK\r\n\r\nok")
@@ -348,7 +372,10 @@ class HTTPTests(SynchronousTestCase):
         self.assertEqual(self.network.clock.getDelayedCalls(), [])
 
     def test_redirectedMethod(self) -> None:
-        """After 301 to 303 it is a GET without a body, unless it was a HEAD; after 307 and 308 the same again."""
+        """
+        After a redirect, a POST becomes a GET without a body for status 303, and is repeated with its body for 307. A
+        HEAD stays a HEAD for 301.
+        """
         for status, method, expected in (
             (303, "POST", b"GET /next "),
             (301, "HEAD", b"HEAD /next "),
@@ -418,7 +445,7 @@ class TCPTests(SynchronousTestCase):
         self.assertTrue(network.protocols[0].transport.disconnecting)
 
     def test_refused(self) -> None:
-        """The connection is refused, or the address is invalid."""
+        """A TCP check is critical, with the reason, if the connection is refused or the address has no port."""
         agent = LocalAgent()
         for address, text in (
             ("h:1", "dial tcp h:1: connect: connection refused"),
@@ -429,14 +456,17 @@ class TCPTests(SynchronousTestCase):
             self.assertIn(text, found.output)
 
     def test_addresses(self) -> None:
-        """Names, IPv4 and IPv6, with and without a port."""
+        """
+        C{split_address} returns the host and the port, also for IPv6 or with a default port, and refuses a missing or
+        invalid port.
+        """
         self.assertEqual(split_address("[::1]:8"), ("::1", 8))
         self.assertEqual(split_address("a", 80), ("a", 80))
         for address in ("a", "a:x", "a:70000", "[::1]", "a:-1"):
             self.assertRaises(ValueError, split_address, address)
 
     def test_captured(self) -> None:
-        """Letters are not cut in two."""
+        """Truncating an output never cuts a character of several bytes in two."""
         self.assertEqual(truncate_output("äöü", 3), "ä ... (captured 3 of 6 bytes)")
 
 
@@ -460,7 +490,10 @@ class AliasTests(SynchronousTestCase):
         return found.status, found.output
 
     def test_follows(self) -> None:
-        """At once, with the name and output of what fails."""
+        """
+        An alias check at once takes the worst status among the checks of its service and of the node, with the failing
+        check's name and output.
+        """
         self.assertEqual(self.said(), (PASSING, "All checks passing."))
         self.own.update_check("beat", WARNING, "slow")
         self.assertEqual(self.said(), (WARNING, 'Aliased check "beat" failing: slow'))
@@ -480,7 +513,7 @@ class AliasTests(SynchronousTestCase):
         self.assertEqual(self.said("lone"), (CRITICAL, "Service absent could not be found on node "))
 
     def test_nodeAliases(self) -> None:
-        """The aliases of a node do not count each other."""
+        """Two alias checks on one node ignore each other: each follows only its own service, and both recover."""
         self.own.register_service(ServiceDefinition(name="db"), "", False)
         for name in ("web", "db"):
             self.own.register_check(CheckDefinition(name=f"of-{name}", alias_service=name), "")
@@ -522,7 +555,9 @@ class AliasTests(SynchronousTestCase):
         self.assertEqual(self.agent.clock.getDelayedCalls(), [])
 
     def test_aliasesInCatalog(self) -> None:
-        """The aliases of another node do not count, since they may follow this one."""
+        """
+        An alias check of another node ignores that node's own alias checks, since they may point back to this node.
+        """
         alias = HealthCheck(node="rack", check_id="back", name="back", status=CRITICAL, type="alias")
         self.change("Catalog.Register", address="10.0.0.1", check=alias)
         self.own.register_check(CheckDefinition(name="far", alias_node="rack"), "")
@@ -546,7 +581,10 @@ class AliasTests(SynchronousTestCase):
         self.own.deregister_check("far")
 
     def test_anotherNodesService(self) -> None:
-        """A service of another node that is not there is critical; one without checks is as its node."""
+        """
+        An alias check of a service on another node is critical while the service does not exist, and passes if the
+        service has a passing check or none.
+        """
         change = self.change
         missing = (CRITICAL, "Service db could not be found on node rack")
         db = NodeService(id="db", service="db")

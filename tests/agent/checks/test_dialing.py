@@ -69,7 +69,10 @@ class TCPTests(PeerCase):
         self.assertEqual(result, CheckResult(status=CRITICAL, output=text))
 
     async def test_tls(self) -> None:
-        """With TLS, the certificate must be trusted and of the name, unless that does not matter."""
+        """
+        A TCP check with TLS is critical if the certificate is untrusted or for another name, unless verification is
+        off.
+        """
         address = await self.listen(Factory.forProtocol(Page), tls=True)
         success = CheckResult(status=PASSING, output=f"TCP+TLS connect {address}: Success")
         self.assertEqual(await self.run_check(address, secure()), success)
@@ -96,7 +99,9 @@ class TCPTests(PeerCase):
         self.forget_tls_errors()
 
     async def test_noTLS(self) -> None:
-        """Without TLS, or if the server closes the connection, the check is critical, with the reason."""
+        """
+        A TCP check with TLS is critical, with the reason, if the server does not speak TLS or closes the connection.
+        """
         for protocol, text in (
             (Page, "tls: first record does not look like a TLS handshake"),
             (Shut, "EOF"),
@@ -125,7 +130,10 @@ class PageTests(PeerCase):
         return result
 
     async def test_tls(self) -> None:
-        """As a stranger, with the system's authorities, with none, and with the tests'."""
+        """
+        An HTTPS check passes if it trusts the server's CA or verifies nothing, and is critical if it does not know the
+        CA.
+        """
         address = await self.listen(Factory.forProtocol(Page), tls=True)
         for used in (secure(), secure(ANONYMOUS, verify=False)):
             result = await self.ask(address, used)
@@ -137,7 +145,10 @@ class PageTests(PeerCase):
         self.forget_tls_errors()
 
     async def test_agentsCertificate(self) -> None:
-        """With the agent's certificate, a page that needs one is seen; without, it is not."""
+        """
+        An HTTPS check of a server that requires a client certificate succeeds with the agent's certificate, and is
+        critical without it.
+        """
         address = await self.listen(Factory.forProtocol(Page), tls=True, client_needed=True)
         result = await self.ask(address, secure(AGENT))
         self.assertTrue(result.output.endswith("200 OK Output: client"), result.output)
@@ -190,7 +201,10 @@ class IdentityTests(Files):
     """The agent's certificate, from its files."""
 
     def test_files(self) -> None:
-        """Each file is optional. A key that does not match the certificate is an error."""
+        """
+        An identity is loaded from optional files for the certificate, key and CA. A key that does not match the
+        certificate, or a missing file, is an error.
+        """
         self.assertEqual(identity("", "", "", ""), ANONYMOUS)
         certificate, key = self.write(certificate_pem(CLIENT[0])), self.write(key_pem(CLIENT[1]))
         found = identity(certificate, key, self.write(certificate_pem(SERVER[0])), "")

@@ -45,7 +45,10 @@ class DaemonTests(SynchronousTestCase):
     """The address of the Docker daemon."""
 
     def test_hosts(self) -> None:
-        """A socket file or a port, with a path before all others."""
+        """
+        The Docker host may be a socket file or a TCP address, with an optional path prefix and the default port 2375.
+        Other forms are refused.
+        """
         self.assertEqual(daemon_of(DEFAULT_HOST).target.description(), "unix:path=/var/run/docker.sock")
         daemon = daemon_of("tcp://10.0.0.1:2376/docker/")
         self.assertEqual((daemon.target.host, daemon.target.port, daemon.base), ("10.0.0.1", 2376, "/docker"))
@@ -126,7 +129,9 @@ class DockerTests(SynchronousTestCase):
         self.assertEqual(self.output(found), "inspect exec failed for container web/1: invalid exec id e1")
 
     def test_lost(self) -> None:
-        """The daemon closes the connection, or does not respond in time."""
+        """
+        A Docker check is critical, with the reason, if the daemon closes the connection or does not respond in time.
+        """
         found = self.check.run()
         self.network.protocols[-1].connectionLost()
         self.assertEqual(self.output(found), "create exec failed for container web/1: EOF")

@@ -49,17 +49,22 @@ class GraceTests(SynchronousTestCase):
         self.clock.advance(0.3)
 
     def test_workingService(self):
-        """A service that responds at once passes."""
+        """
+        An HTTP check of a working service passes even if the agent was paused for longer than the check's timeout.
+        """
         self.run_paused(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
         self.assertEqual(self.statuses, ["passing"])
 
     def test_silentService(self):
-        """A silent one is critical soon after the pause."""
+        """An HTTP check of a service that never responds is critical soon after a pause of the agent ends."""
         self.run_paused(b"")
         self.assertEqual(self.statuses, ["critical"])
 
     def test_update(self):
-        """An update that is read some turns after a pause counts. Without a pause, there is no grace."""
+        """
+        A TTL check stays passing if its update arrives just after a pause of the agent that was longer than the TTL.
+        Without a pause, it expires on time.
+        """
         self.ttl.start()
         for _ in range(4):
             self.pause(5)

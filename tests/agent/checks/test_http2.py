@@ -56,7 +56,10 @@ class PingTests(PeerCase):
         self.assertEqual((await self.ping("nowhere")).status, CRITICAL)
 
     async def test_tls(self) -> None:
-        """By TLS, with a name for HTTP/2 in it, and with the agent's certificate where one is needed."""
+        """
+        An HTTP/2 ping over TLS passes if the server is trusted or not verified, and fails for an unknown CA. A server
+        that requires a client certificate passes only with the agent's.
+        """
         factory = Factory.forProtocol(Serving)
         address = await self.listen(factory, tls=True, protocols=(ALPN,))
         for used in (secure(TRUSTING, "localhost", True, ALPN), secure(ANONYMOUS, "", False, ALPN)):
@@ -96,7 +99,10 @@ class GRPCTests(PeerCase):
         return result
 
     async def test_statuses(self) -> None:
-        """Serving is passing, all else critical, in gRPC's words."""
+        """
+        A gRPC check passes if the service reports C{SERVING}. Any other status or an invalid response is critical, with
+        gRPC's error text. The request has the headers that gRPC requires.
+        """
         address = await self.listen(self.factory)
         result = await self.ask(address)
         self.assertEqual(result, CheckResult(status=PASSING, output=f"gRPC check {address}: success"))
@@ -118,7 +124,10 @@ class GRPCTests(PeerCase):
         )
 
     async def test_unreachable(self) -> None:
-        """Connection refused, no HTTP/2, and no response."""
+        """
+        A gRPC check is critical if the connection is refused, the server does not speak HTTP/2 or does not respond, or
+        the address is invalid.
+        """
         result = await self.ask("127.0.0.1:1/pay")
         dialled = "transport: Error while dialing: dial tcp 127.0.0.1:1: connect: connection refused"
         text = f'rpc error: code = Unavailable desc = connection error: desc = "{dialled}"'
@@ -130,7 +139,10 @@ class GRPCTests(PeerCase):
         self.assertEqual((await self.ask("nowhere/pay")).status, CRITICAL)
 
     async def test_tls(self) -> None:
-        """By TLS, as a stranger and with the agent's certificate."""
+        """
+        A gRPC check over TLS passes if the server is trusted or not verified, and fails for an unknown CA. A server
+        that requires a client certificate passes only with the agent's.
+        """
         address = await self.listen(self.factory, tls=True, protocols=(ALPN,))
         result = await self.ask(address, secure(TRUSTING, "localhost", True, ALPN))
         self.assertEqual(result.status, PASSING, result.output)
@@ -150,7 +162,10 @@ class BytesTests(SynchronousTestCase):
     """Any bytes from a server."""
 
     def test_statuses(self) -> None:
-        """Unknown fields are ignored."""
+        """
+        C{serving_status} skips unknown protobuf fields, returns C{UNKNOWN} for an empty message, and refuses a
+        malformed one.
+        """
         self.assertEqual(serving_status(bytes([0x12, 2, 8, 5, 0x19, *range(8), 0x25, *range(4), 8, 1])), "SERVING")
         self.assertEqual(serving_status(b""), "UNKNOWN")
         for bad in (bytes([8]), bytes([0x0B, 0])):

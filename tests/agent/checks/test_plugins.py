@@ -51,7 +51,10 @@ class ExampleTests(PeerCase):
         return result
 
     async def test_runs(self) -> None:
-        """A pong is passing, everything else is critical, also a closed port."""
+        """
+        The documented Redis check passes if the server responds with C{+PONG}, and is critical if it responds with an
+        error.
+        """
         install(self)
         verifyObject(ICheckKind, find_plugin("redis"))
         host, _, port = (await self.listen(Factory.forProtocol(Redis))).partition(":")
@@ -93,7 +96,10 @@ class RegistrationTests(SynchronousTestCase):
         self.assertTrue(output.startswith("Connection ... (captured 10 of "), output)
 
     def test_refused(self) -> None:
-        """A kind that is not installed, options that are not its, and no interval."""
+        """
+        A plugin's check is not registered if a required option is missing, the plugin is not installed, or the interval
+        is 0.
+        """
         error = self.assertRaises(BadRequest, self.register, plugin_options={})
         self.assertEqual(str(error), "Invalid check: redis: endpoint is missing")
         error = self.assertRaises(UnsupportedCheck, self.register, plugin="memcached")

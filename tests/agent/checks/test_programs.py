@@ -111,7 +111,9 @@ class StoppedScriptTests(SynchronousTestCase):
         self.assertEqual((self.old.killed, self.results), (True, []))
 
     def test_agentStops(self) -> None:
-        """The agent's stop kills it, and the scripts of registered checks."""
+        """
+        Stopping all checks kills the running scripts of both removed and registered checks, and reports no result.
+        """
         self.agent.running.stop("c")
         self.start("other", script_args=("other",))
         self.advance(1)
@@ -119,7 +121,10 @@ class StoppedScriptTests(SynchronousTestCase):
         self.assertEqual(([one.killed for one in self.started], self.results), ([True, True], []))
 
     def test_nextRunWaits(self) -> None:
-        """The last replacement runs after it. The wait does not count towards that one's timeout."""
+        """
+        If a check is replaced twice while its old script runs, only the last replacement runs, after the old script has
+        ended. The wait does not count towards the new timeout.
+        """
         for name in ("second", "third"):
             self.start(script_args=(name,), timeout=15 * SECOND)
             self.advance(10)
@@ -138,20 +143,22 @@ class StoppedScriptTests(SynchronousTestCase):
         self.assertEqual((self.old.killed, self.started[-1].arguments), (True, ("new",)))
 
     def test_longerTimeout(self) -> None:
-        """A replacement with a longer timeout waits only for that of the script."""
+        """
+        A replacement with a long timeout starts as soon as the old script has reached its own timeout of 30 seconds.
+        """
         self.start(script_args=("new",), timeout=600 * SECOND)
         self.advance(32)
         self.assertEqual(len(self.started), 2)
 
     def test_survivesShorterTimeout(self) -> None:
-        """The shorter wait also ends if the script cannot be killed."""
+        """A replacement with a timeout of 5 seconds starts after that time even if the old script cannot be killed."""
         self.patch(self.old, "kill", lambda: None)
         self.start(script_args=("new",), timeout=5 * SECOND)
         self.advance(8)
         self.assertEqual(len(self.started), 2)
 
     def test_cannotBeKilled(self) -> None:
-        """The wait ends after its timeout, also if it runs as another user and survives."""
+        """A replacement starts after the old script's timeout of 30 seconds even if that script cannot be killed."""
         self.patch(self.old, "kill", lambda: None)
         self.start(script_args=("new",))
         self.advance(32)
@@ -168,7 +175,10 @@ class TailTests(SynchronousTestCase):
     """The end of an output that arrives in pieces."""
 
     def test_anyPieces(self) -> None:
-        """The result does not depend on the pieces."""
+        """
+        L{OutputTail} keeps the last bytes and the total size of an output, whatever the size of the pieces in which it
+        arrives.
+        """
         data = bytes(range(200))
         for size in (1, 7, 200, 300):
             for step in (1, 3, 50, 200):
@@ -188,7 +198,10 @@ class ProgramTests(TestCase):
         return program
 
     async def test_ends(self) -> None:
-        """Exit codes, and output and errors as one; there is nothing to read."""
+        """
+        A program's exit code is reported, its standard output and error are collected together, and its standard input
+        is empty.
+        """
         program = self.start("/bin/sh", "-c", "cat; echo out; echo err >&2; exit 3")
         self.assertEqual(await program.ended, 3)
         self.assertEqual(program.output.data, b"out\nerr\n")
@@ -255,7 +268,7 @@ class ProgramTests(TestCase):
         self.assertEqual(program.output.text().split(), ["100000", "7", os.environ.get("HOME", "")])
 
     async def test_group(self) -> None:
-        """A program is killed with what it started; one that holds the output open holds nothing up."""
+        """Killing a program also kills its child process. Killing it a second time has no effect."""
         program = self.start("/bin/sh", "-c", "sleep 600 & echo $!; wait")
         written = Deferred[None]()
         taken = program.output.add
@@ -320,7 +333,7 @@ class ProgramTests(TestCase):
         self.assertIn("The exit status is lost", program.output.text_with_note())
 
     async def test_check(self) -> None:
-        """The whole of it."""
+        """A script check that runs a real program with exit code 1 gives a warning with the program's output."""
         check = ScriptCheck(program_starter(reactor), _reactor(), ("/bin/sh", "-c", "echo careful; exit 1"), 10.0, 4096)
         self.assertEqual(await check.run(), CheckResult(status=WARNING, output="careful\n"))
 

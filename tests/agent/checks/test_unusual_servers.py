@@ -116,7 +116,10 @@ class TLSTests(ServerCase):
         self.assertIn("204 localhost Output", self.check(http="https://web", tls_server_name="localhost.").output)
 
     def test_legacyServer(self):
-        """Only an HTTPS check continues the handshake with a server without RFC 5746."""
+        """
+        An HTTPS check continues the handshake with a server that lacks secure renegotiation (RFC 5746). A TCP check
+        with TLS and a watch's HTTP handler refuse that server.
+        """
         self.serve(443, lambda *_: LEGACY_HELLO)
         self.assertIn("timeout", self.check(http="https://web").output)
         self.assertIn("legacy renegotiation", self.check(tcp="web:443", tcp_use_tls=True).output)

@@ -19,7 +19,9 @@ class VerdictTests(PeerCase):
 
     @slow
     async def test_table(self) -> None:
-        """Each verdict is that of the table."""
+        """
+        Each check in the table C{ROWS}, run against a real server, has the status that the table gives for txconsul.
+        """
         environment = CheckEnvironment(self.network, OutgoingTLS(), NoPrograms().start, {})
         definitions = [from_configuration(CheckDefinition, check) for check in await start_servers(self)]
         results = await gatherResults([make_check(one, environment, 100).run() for one in definitions])

@@ -95,7 +95,10 @@ class AccessTests(SynchronousTestCase):
         self.assertEqual([ask(one, "GET", path, secret=secret).status for one in agents], [403, 403])
 
     def test_limitedPolicy(self) -> None:
-        """A policy that is limited to a datacenter counts there and only there, though its token is of the first."""
+        """
+        A policy that is limited to one datacenter grants its permissions only at the agents of that datacenter,
+        although the token was created in dc1.
+        """
         cluster = self.start()
         for where in ("dc1", "dc2"):
             rules = f'key_prefix "{where}/" {{ policy = "write" }}'
@@ -110,12 +113,17 @@ class AccessTests(SynchronousTestCase):
             self.assertEqual(statuses, {"dc1": 403, "dc2": 403, here: 200}, name)
 
     def test_tokensThere(self) -> None:
-        """The second datacenter has no tokens, and resolves them through the first one."""
+        """
+        Without token replication, a token has the same permissions at every agent of both datacenters until it is
+        deleted.
+        """
         self.check_everywhere()
 
     @slow
     def test_tokensReplicated(self) -> None:
-        """The second datacenter replicates the tokens."""
+        """
+        With token replication, a token has the same permissions at every agent of both datacenters until it is deleted.
+        """
         self.check_everywhere(enable_token_replication=True)
 
 
@@ -136,7 +144,9 @@ class NewClusterTests(SynchronousTestCase):
         self.assertIn("Anonymous Token", [token["Description"] for token in tokens])
 
     def test_initialToken(self) -> None:
-        """The initial management token works only when all objects exist."""
+        """
+        The first request with the initial management token already sees the anonymous token, even if the disk is slow.
+        """
         server = self.start(initial_management=ROOT)
         assert server.agent is not None
         tokens = server.agent.server.store.acl_tokens
@@ -144,7 +154,10 @@ class NewClusterTests(SynchronousTestCase):
         self.assert_complete(server, ROOT)
 
     def test_bootstrap(self) -> None:
-        """A bootstrap waits for them."""
+        """
+        The first request with the token from an ACL bootstrap already sees the anonymous token, even if the disk is
+        slow.
+        """
         server = self.start()
         self.assert_complete(server, ask(server, "PUT", "acl/bootstrap", secret="").json()["SecretID"])
 

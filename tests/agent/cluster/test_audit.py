@@ -93,7 +93,10 @@ class AuditTests(SynchronousTestCase):
             self.assertEqual(len({start["id"], complete["id"], request["id"]}), 3)
 
     def test_refused(self) -> None:
-        """Requests without the right, with an unknown token, or for nothing that exists are events, too."""
+        """
+        The audit log records the status and the error of requests that lack a permission, have an unknown token, or
+        name an unknown path.
+        """
         cluster = self.start(clients=1)
         for agent in cluster.agents.values():
             agent.ask("PUT", "/v1/kv/a", "1")
@@ -134,7 +137,7 @@ class AuditTests(SynchronousTestCase):
         self.assertEqual(complete["response"], {"status": "200"})
 
     def test_withoutAccessControl(self) -> None:
-        """Without access control, events name nobody."""
+        """Without ACLs, an audit event has no C{auth} field, even if the request has a token."""
         cluster = self.start(acl=False)
         cluster["server1"].ask("PUT", "/v1/kv/a", "1", headers={"X-Consul-Token": OTHER})
         self.assertEqual(self.outcomes(cluster), [(None, "200", None)])
@@ -213,7 +216,10 @@ class AuditTests(SynchronousTestCase):
         return protocol
 
     def test_malformed(self) -> None:
-        """Bytes that are no request, and bodies that are too large, are events."""
+        """
+        The audit log records a malformed request with status 400, and a request whose body is too large with status
+        413.
+        """
         cluster = self.start()
         self.connect(cluster, b"nonsense\r\n\r\n")
         self.connect(cluster, b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9999999\r\n\r\n")
@@ -223,7 +229,9 @@ class AuditTests(SynchronousTestCase):
         self.assertEqual((start["stage"], complete["response"]["status"]), ("OperationStart", "413"))
 
     def test_text(self) -> None:
-        """Users' text is one line of printable characters."""
+        """
+        Control characters in a token's description are escaped in the audit file, and decode to the original text.
+        """
         cluster = self.start()
         name = "a\n\x1b[31m\u2028\u009b\u202e\xe9"
         cluster["server1"].ask(

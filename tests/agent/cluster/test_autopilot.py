@@ -25,7 +25,10 @@ class AutopilotClusterTests(SynchronousTestCase):
             cluster.until(lambda: cluster.leader() not in (None, leader))  # noqa: B023
 
     def test_anyServer(self) -> None:
-        """With C{?stale}, any server answers with what it knows."""
+        """
+        With C{?stale}, a follower reports the health of all servers. After the others have failed, it still responds,
+        with status 429, and lists them as failed.
+        """
         cluster = MemoryCluster(servers=3).start()
         cluster.advance(15)
         leader = cluster.leader()
@@ -88,7 +91,10 @@ class UnknownZoneTests(SynchronousTestCase):
 
     @slow
     def test_returns(self) -> None:
-        """After its removal from the group and the catalog, it registers its zone again soon, and stands by."""
+        """
+        A server that was removed during a network partition has its redundancy zone again soon after it returns, and
+        stays a non-voter.
+        """
         self.fourth.start()
         self.cluster.until(lambda: self.state() == ("non-voter", "a"))
         self.cluster.part([self.fourth.name], [one.name for one in self.cluster.servers[:3]])

@@ -242,6 +242,9 @@ class CalledMethodTests(GRPCTestCase):
         }
 
     def test_routes(self) -> None:
+        """
+        For each HTTP route, a client agent calls the same server methods as Consul's agent, apart from C{DIFFERENCES}.
+        """
         api, found = APIDispatcher(None, settings(), ROUTES_WITH_ACL), defaultdict(set)
         for number, sample in enumerate([*SAMPLES, Sample("GET", "config/")]):
             if sample.status is None or sample.target.startswith(("/", "txconsul/")):
@@ -260,6 +263,7 @@ class CalledMethodTests(GRPCTestCase):
         self.assertEqual({part: found[part] for part in {*found, *wanted} if found[part] != wanted.get(part)}, {})
 
     def test_localState(self) -> None:
+        """For anti-entropy and for alias checks, a client agent calls the same server methods as Consul's agent."""
         self.send(("PUT", "agent/service/deregister/web-local", b""))
         found = {"anti-entropy": {name for name, _, source in self.calls if source == "anti-entropy"}}
         self.called()
@@ -268,12 +272,20 @@ class CalledMethodTests(GRPCTestCase):
         self.assertEqual({**found, "alias-check": self.called()}, expected("anti-entropy", "alias-check"))
 
     def test_dns(self) -> None:
+        """
+        For each kind of DNS query, a client agent calls the same server methods as Consul's agent, apart from
+        C{DIFFERENCES}.
+        """
         self.called()
         for part, methods in expected("dns:").items():
             self.call(self.agent, QUERY, self.secret, msg=question(*part.split(":")[1:]), protocol=UDP)
             self.assertEqual(self.called(), methods, part)
 
     def test_proxies(self) -> None:
+        """
+        To configure proxies and gateways, a client agent calls the same server methods as Consul's agent, apart from
+        C{DIFFERENCES}.
+        """
         for kind, name, fields in (
             ("service-defaults", "outside", {"Destination": {"Addresses": ["192.0.2.7"], "Port": 80}}),
             ("service-resolver", "far", {"Redirect": {"Service": "db", "Peer": "east"}}),

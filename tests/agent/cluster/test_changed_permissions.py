@@ -59,7 +59,10 @@ class ChangedPermissionsTests(SynchronousTestCase):
         return [len(self.get(agent, CACHED).json()) for agent in (self.server, self.client)]
 
     def test_cached(self):
-        """No agent waits for C{acl.token_ttl}. A deleted token loses its entries, and is not watched any more."""
+        """
+        Cached responses follow a revoked permission at once, without waiting for C{acl.token_ttl}. A deleted token gets
+        status 403 and is no longer watched.
+        """
         self.assertEqual(self.counts(), [1, 1])
         self.cluster.advance(1)
         self.revoke()
@@ -77,7 +80,10 @@ class ChangedPermissionsTests(SynchronousTestCase):
         self.assertEqual(self.cluster.result(waiting).json()["Description"], "changed")
 
     def test_otherServers(self):
-        """Servers of Consul and of earlier releases end no query. The client agent notices the change by itself."""
+        """
+        If the server does not end queries when a token changes, like Consul and earlier releases, the client agent's
+        cached response still follows a revocation within about 35 seconds.
+        """
         self.patch(self.server.agent.delegate.door.token_watches, "watch", lambda secret, callback: None)
         self.assertEqual(len(self.get(self.client, CACHED).json()), 1)
         self.cluster.advance(1)
@@ -88,7 +94,10 @@ class ChangedPermissionsTests(SynchronousTestCase):
         self.assertEqual(self.get(self.client, CACHED).json(), [])
 
     def test_blocking(self):
-        """All queries with the token end, also those that share a call. Other tokens and policies end none."""
+        """
+        All blocking queries with a token end when its permissions are revoked. Creating other tokens and policies ends
+        none of them.
+        """
         waiting = [self.wait(agent, "catalog/service/db") for agent in (self.server, self.client, self.client)]
         peerings = self.wait(self.server, "peerings")
         self.write("acl/policy", {"Name": "other", "Rules": RULES})
