@@ -23,17 +23,17 @@ class ProbeRemovalTests(SynchronousTestCase):
         return self.assignments.probe_removals(self.state.store.tables, "agent")
 
     def test_noLongerExternal(self):
-        """The check stays if its node is no longer external."""
+        """The removal of a leftover probe check is no longer proposed once its node stops being external."""
         self.state.register("db", node_meta={EXTERNAL_NODE: "false"})
         self.assertEqual(self.removals(), [])
 
     def test_agent(self):
-        """The check stays if an agent has joined with the node's name."""
+        """The removal of a leftover probe check is no longer proposed once an agent has joined with the node's name."""
         self.state.check("db", SERF_HEALTH)
         self.assertEqual(self.removals(), [])
 
     def test_esm(self):
-        """The check stays if consul-esm has been registered."""
+        """The removal of a leftover probe check is no longer proposed once a C{consul-esm} service is registered."""
         self.state.register("monitor", service=NodeService(id="esm", service="consul-esm"))
         self.assertEqual(self.removals(), [])
 

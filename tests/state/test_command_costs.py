@@ -25,7 +25,10 @@ class CostTests(SynchronousTestCase):
         self.assertEqual(index, it.store.tables.tombstones.get(b"aaa"))
 
     def test_nodeChecks(self) -> None:
-        """Many checks of a node with many services change the index of each service, and wake its watches."""
+        """
+        Registering 100 checks on a node with 100 services executes at most 80,000 lines, and still raises a service's
+        index and wakes its watch.
+        """
         it = Driven()
         for number in range(100):
             it.register("n", service=NodeService(id=f"s{number}", service=f"s{number}"))
@@ -35,7 +38,10 @@ class CostTests(SynchronousTestCase):
         self.assertEqual((woken, it.store.catalog.health_index("s7")), ([it.index], it.index))
 
     def test_gatewayChecks(self) -> None:
-        """Many checks of a gateway with many services change the index of each service, and wake its watches."""
+        """
+        Registering 100 checks of a gateway with 200 services executes at most 80,000 lines, and still raises a
+        service's index and wakes its watch.
+        """
         it, services = Driven(), tuple(LinkedService(name=f"s{number}") for number in range(200))
         entry = TerminatingGatewayConfigEntry(name="g", services=services)
         it.apply(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))

@@ -59,7 +59,10 @@ class DigestTests(SynchronousTestCase):
         self.assertEqual(self.differing(restored(b"".join(full().machine.freeze())).store), [])
 
     def test_indexesOfConsul(self):
-        """A server that has loaded a snapshot of Consul has other indexes of the catalog, which is no difference."""
+        """
+        The digests of two states are equal if they differ only in those indexes of the catalog that can differ after
+        loading a snapshot of Consul.
+        """
         store = full().store
         for name in (
             *("gateway-services", "mesh-topology", "service-virtual-ips.imported", "kind_service_names.typical"),
@@ -99,7 +102,10 @@ class DigestTests(SynchronousTestCase):
         self.assertRaises(Unavailable, finish, steps)
 
     def test_steps(self):
-        """A step has a limited number of rows and of bytes."""
+        """
+        Computing the digests takes at least three steps if the store has three times the rows, or three times the
+        bytes, that one step may handle.
+        """
         for keys, value in ((3 * PIECE_RECORDS, b""), (3, bytes(PIECE_BYTES))):
             it = full()
             for number in range(keys):

@@ -31,7 +31,9 @@ class GrowthTests(SynchronousTestCase):
     """Rows with many names, and many rows with one name."""
 
     def test_one_more_name(self) -> None:
-        """If a row with many names gets one more, each of the others is compared once."""
+        """
+        If a row with 500 names in an index gets one more name, the index makes fewer than 10 comparisons per name.
+        """
         index: Index[str, int] = Index(lambda key, count: tuple([Name(number) for number in range(count)]))
         index.move("row", None, MANY)
         Name.compared = 0
@@ -40,7 +42,7 @@ class GrowthTests(SynchronousTestCase):
         self.assertLess(Name.compared, 10 * MANY)
 
     def test_node_of_many_proxies(self) -> None:
-        """If a node is removed with many proxies of one service, they are not sorted again for each."""
+        """Removing a node with 500 proxies of one service reads fewer than 10 keys per proxy from the indexes."""
         it = Driven()
         proxy = ConnectProxyConfig(destination_service_name="web")
         for number in range(MANY):
@@ -61,7 +63,10 @@ class GrowthTests(SynchronousTestCase):
         self.assertLess(given, 10 * MANY)
 
     def test_node_of_many_services(self) -> None:
-        """If a node is removed with many services, none is searched for separately in the catalog's order."""
+        """
+        Removing a node with 500 services makes only 10 single deletions in sorted rows, not one per service. The
+        service of another node stays.
+        """
         it = Driven()
         for number in range(MANY):
             it.register("n", service=NodeService(id=f"s{number}", service=f"s{number % 10}"))

@@ -165,7 +165,7 @@ class FreshMachineTests(SynchronousTestCase):
     """An empty state."""
 
     def test_emptySnapshot(self) -> None:
-        """An empty state has a snapshot, too."""
+        """Restoring the snapshot of an empty state gives an empty state."""
         machine = StateMachine()
         for _ in machine.restore(io.BytesIO(b"".join(StateMachine().freeze()))):
             pass

@@ -60,7 +60,7 @@ class MachineTests(SynchronousTestCase):
         self.assertEqual(woken, [DirEntry(key=b"a", value=b"2", create_index=1, modify_index=2)])
 
     def test_everyNewCommandNamesItsRelease(self) -> None:
-        """Release 0.1.0 supports these commands; any other needs a row in C{SINCE}."""
+        """C{SINCE} lists exactly the commands that release 0.1.0 did not support."""
         first = {*range(10), 11, 12, 13, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 30, 31, *range(35, 41), 43}
         self.assertEqual(set(COMMANDS) - first, set(SINCE))
 
@@ -117,7 +117,10 @@ class MachineTests(SynchronousTestCase):
         self.assertEqual(it.store.coordinates.of_node("n1"), (3, []))
 
     def test_capturedLog(self) -> None:
-        """The supported commands of a real cluster's log are applied; none is refused because of its format."""
+        """
+        Applying a log that was recorded from a real cluster raises nothing but L{UnknownCommand}, and more than 10 of
+        its commands are applied.
+        """
         machine = StateMachine()
         applied = 0
         for index, vector in enumerate(load("log_captured"), 1):
@@ -135,7 +138,10 @@ class SettingsTests(SynchronousTestCase):
     """Small settings of the leader."""
 
     def test_autopilot(self) -> None:
-        """Settings are written, optionally with a comparison; the CreateIndex stays."""
+        """
+        With C{cas}, the autopilot configuration is written only if one exists and the given index is its ModifyIndex.
+        Without C{cas}, no index is compared. An update keeps the CreateIndex.
+        """
         it = Driven()
 
         def write(cas: bool, index: int, quorum: int) -> object:

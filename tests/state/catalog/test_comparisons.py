@@ -14,7 +14,9 @@ from txconsul.state.catalog.comparisons import same_check, same_node, valid_weig
 
 class ComparisonTests(SynchronousTestCase):
     def test_nodeNames(self):
-        """The name of a node counts, but not its case."""
+        """
+        Two nodes, or two checks, are equal if their node names differ only in case, but not if the names are different.
+        """
         for same, kind in ((same_node, Node), (same_check, HealthCheck)):
             self.assertEqual([same(kind(node="a"), kind(node=name)) for name in "Ab"], [True, False])
 
@@ -36,7 +38,9 @@ class ComparisonTests(SynchronousTestCase):
         self.assertEqual(state.store.tables.checks.rows["n1", "c"], before)
 
     def test_weights(self):
-        """Weights within their limits are stored. Others are replaced by equal ones."""
+        """
+        Weights are kept if C{passing} is 1 to 65,535 and C{warning} is 0 to 65,535. Otherwise both are replaced by 1.
+        """
         for passing, warning, is_valid in (
             (1, 0, True),
             (65_535, 65_535, True),

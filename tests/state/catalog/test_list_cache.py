@@ -65,7 +65,10 @@ class ListingsTests(SynchronousTestCase):
         self.assertFalse(found.connected_with_proxy)
 
     def test_proxies(self) -> None:
-        """The checks of proxies also count for their service; it is transparent if all proxies are."""
+        """
+        In the list of services, a service includes the checks of its proxies, and is transparent only if all of them
+        are. After its last instance is removed, it is still listed as having a proxy.
+        """
         self.it.register("n1", service=NodeService(id="w", service="web"))
         self.it.register("n1", service=proxy("p", "web", mode="transparent"))
         self.it.check("n1", "p", "critical", service_id="p")
@@ -80,7 +83,10 @@ class ListingsTests(SynchronousTestCase):
         self.assertTrue(alone.connected_with_proxy)
 
     def test_versionFromTheServersService(self) -> None:
-        """If a server's node has no version, that of its service is used."""
+        """
+        If a server's node has no version in its metadata, the list of nodes shows the version of its C{consul} service.
+        The node in the catalog does not change.
+        """
         self.it.register("s1", service=NodeService(id="consul", service="consul", meta={"version": "1.2"}))
         node = finish(self.it.store.listings.node("S1"))
         assert node is not None
@@ -88,7 +94,10 @@ class ListingsTests(SynchronousTestCase):
         self.assertIsNone(self.it.store.catalog.node("s1")[1].meta)
 
     def test_onlyTheTouchedIsMadeAnew(self) -> None:
-        """A change of one service does not change the rows of others, or their encoded form."""
+        """
+        A change of one service replaces only its row in the list. Without a change, reading the list or a row's JSON
+        again returns the identical object.
+        """
         for name in ("a", "b", "c"):
             self.it.register("n-" + name, service=NodeService(id=name, service=name))
         before = self.it.store.listings.services.rows()
@@ -137,7 +146,10 @@ class ListingsTests(SynchronousTestCase):
         self.assertEqual([summaries.by_name["web"].count for _ in summaries.add_in_steps([instance] * 3)], [1, 2, 3])
 
     def test_nothingIsKeptUnasked(self) -> None:
-        """Before the first read, and some time after the last one, writes have no overhead."""
+        """
+        No list is cached before the first read. The cache is dropped after more than C{STALE_MAX} services have changed
+        without a read, and the next read still returns all services.
+        """
         self.assertFalse(self.it.store.listings)
         self.it.register("n1", service=NodeService(id="web", service="web"))
         self.services()
@@ -151,7 +163,7 @@ class ListingsTests(SynchronousTestCase):
     @given(st.data())
     @settings(max_examples=tries(6))
     def test_asMadeAnew(self, data: Any) -> None:
-        """After any changes, the lists are the same as newly computed ones."""
+        """After random changes of the catalog, the cached lists of services and nodes equal newly computed ones."""
         it = Driven()
         nodes, names = st.sampled_from(("n1", "N2")), st.sampled_from(("web", "Web", "db"))
         for number in range(data.draw(st.integers(0, 12))):
@@ -236,7 +248,11 @@ class TopologyTests(SynchronousTestCase):
         return {one.name: one.source for one in found.upstreams}, {one.name: one.source for one in found.downstreams}
 
     def test_registered(self) -> None:
-        """A proxy's upstreams count in both directions; a prepared query is not a service."""
+        """
+        If a proxy of C{web} has the upstream C{db}, the topology shows C{db} as an upstream of C{web}, and C{web} as a
+        downstream of C{db}. An upstream that is a prepared query is left out. Once the proxy is removed, C{web} has no
+        upstream.
+        """
         query = Upstream(destination_name="other", destination_type="prepared_query", local_bind_port=2)
         service = proxy("p", "Web", "DB")
         config = service.proxy
@@ -256,7 +272,10 @@ class TopologyTests(SynchronousTestCase):
         self.assertEqual(self.neighbours("web")[0], {"db": "proxy-registration"})
 
     def test_openEnded(self) -> None:
-        """Transparent proxies and native services reach all allowed services, but never the servers."""
+        """
+        A service with a transparent proxy, or with native mesh support, has as upstreams the services that the default
+        policy allows, except the servers' own service C{consul}.
+        """
         self.it.register("n1", service=proxy("p", "web", "db", mode="transparent"))
         self.assertEqual(self.neighbours("web")[0], {"db": "proxy-registration", "other": "default-allow"})
         self.assertEqual(self.neighbours("other")[1], {"web": "default-allow"})
@@ -267,8 +286,8 @@ class TopologyTests(SynchronousTestCase):
 
     def test_intentions(self) -> None:
         """
-        A service that is allowed is a neighbour, also if only for some requests; a denied one only if a proxy has it as
-        an upstream.
+        The topology shows a service as an upstream if an intention allows it. A denied service is shown, as not
+        allowed, if a proxy is registered with it as an upstream.
         """
         self.it.apply(Command.INTENTION, IntentionRequest(op="delete-all"))
         self.it.register("n1", service=proxy("p", "web", "db", mode="transparent"))
@@ -306,7 +325,10 @@ class TopologyTests(SynchronousTestCase):
         self.assertEqual(read, ["db", "*"])
 
     def test_facts(self) -> None:
-        """Protocol, transparency and the decision are included."""
+        """
+        A service's topology has its protocol, whether all its proxies are transparent, and whether connections to an
+        upstream are allowed. The topology of an ingress gateway has no protocol.
+        """
         self.it.register("n1", service=proxy("p", "web", "db", mode="transparent"))
         store = self.it.store
         found = topology_of(store, "web", "", True)

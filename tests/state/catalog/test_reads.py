@@ -69,7 +69,7 @@ class RegisteringTests(SynchronousTestCase):
         self.assertEqual(woken, [])
 
     def test_namedPorts(self) -> None:
-        """Consul's agents and servers register named ports without C{port}. It is then the default one."""
+        """A service that is registered with named ports but without C{port} gets its default named port as C{port}."""
         ports = (ServicePort(name="x", port=81), ServicePort(name="http", port=80, default=True))
         self.it.register("n1", service=NodeService(id="web", service="web", ports=ports))
         found = self.catalog.service("n1", "web")
@@ -106,7 +106,9 @@ class RegisteringTests(SynchronousTestCase):
         self.assertEqual((found.address, found.modify_index), ("10.0.0.1", 1))
 
     def test_checkOfAnotherInstance(self) -> None:
-        """If a check moves to another service, the index of the earlier one changes, too."""
+        """
+        If a check moves to another service or to the node, the health index of the service that lost it is raised.
+        """
         for name in ("web", "db"):
             self.it.register("n1", service=NodeService(id=name, service=name))
         self.it.check("n1", "c", service_id="web")
@@ -131,7 +133,9 @@ class IdentityTests(SynchronousTestCase):
         self.assertEqual(self.catalog.nodes()[1][0].id, UUID1)
 
     def test_nameOfALivingNode(self) -> None:
-        """The name of a healthy node is refused for another id; that of a failed one is accepted."""
+        """
+        Registering a node's name with another ID is refused while the node is healthy, and accepted once it has failed.
+        """
         self.it.register("n1", id=UUID1)
         self.it.check("n1", "serfHealth")
         refusal = self.it.register("N1", id=UUID2)
@@ -193,7 +197,10 @@ class IndexTests(SynchronousTestCase):
         self.assertEqual((web, db), ([3], []))
 
     def test_nodeChecks(self) -> None:
-        """A check of the node updates all its services; a service's check only that service."""
+        """
+        Writing a node's check raises the health index of all services on that node. Writing a service's check raises
+        only that service's index, and wakes the watches of that service and that check.
+        """
         self.it.register("n1", service=NodeService(id="api1", service="api"))
         self.it.check("n1", "alive")
         self.assertEqual([self.catalog.check_service_nodes(name)[0] for name in ("web", "api", "db")], [4, 4, 2])
@@ -203,7 +210,10 @@ class IndexTests(SynchronousTestCase):
         self.assertEqual((api, web, one), ([5], [], [5]))
 
     def test_extinction(self) -> None:
-        """A missing service has the index of the last removed service, so that its blocking queries keep waiting."""
+        """
+        A query for a missing service returns the index at which a service was last removed. Later registrations of
+        other services do not change that index.
+        """
         self.assertEqual(self.catalog.service_nodes("none")[0], 2)
         self.it.deregister("n2", service_id="db1")
         self.assertEqual(self.catalog.service_nodes("db"), (3, []))
@@ -288,7 +298,10 @@ class DeregisteringManyTests(SynchronousTestCase):
 
     @slow
     def test_asOneByOne(self) -> None:
-        """The result, with all indexes and free addresses, is the same as after removing the services one by one."""
+        """
+        Removing a node with its services leaves the same rows, indexes and counts as removing the services one by one
+        and then the node.
+        """
         for seed in range(20):
             together, single = self.filled(seed), self.filled(seed)
             self.assertEqual(rows(together.store), rows(single.store))
@@ -303,7 +316,7 @@ class DeregisteringManyTests(SynchronousTestCase):
                 self.assertEqual(found[0], found[1])
 
     def test_takenBack(self) -> None:
-        """A transaction that fails later restores all of them."""
+        """A transaction that deletes a node and then fails leaves the node and all its services unchanged."""
         it = self.filled(1)
         before, shown = rows(it.store), it.store.catalog.node_services("n1")
         node = TxnOp(node=TxnNodeOp(verb="delete", node=Node(node="n1")))
@@ -321,7 +334,10 @@ class VirtualAddressTests(SynchronousTestCase):
         self.addresses = self.it.store.virtual_ips
 
     def test_onlyOnceSwitchedOn(self) -> None:
-        """Before the leader enables them, no address is assigned."""
+        """
+        A service with a proxy gets a virtual IP only if the proxy is registered after virtual IPs were enabled. The
+        proxy then has that IP as its tagged address C{consul-virtual}.
+        """
         self.it.register("n1", service=proxy("web"))
         self.assertEqual(self.addresses.of_service("web"), "")
         self.it.switch_virtual_ips_on()
@@ -362,7 +378,10 @@ class VirtualAddressTests(SynchronousTestCase):
         self.assertEqual([self.addresses.of_service(name) for name in "bcd"], ["240.0.0.2", "240.0.0.1", "240.0.0.3"])
 
     def test_meshNames(self) -> None:
-        """A name stays in the list of mesh services while it has an instance."""
+        """
+        When a service's only proxy is registered again as an ordinary service, the service is no longer listed as
+        C{connect-enabled}, and the indexes of all three affected kinds are raised.
+        """
         listed = self.it.store.tables.services_by_kind_and_name
         self.it.register("n1", service=proxy("web"))
         self.assertIn(("connect-enabled", "web"), listed)

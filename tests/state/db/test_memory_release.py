@@ -22,7 +22,8 @@ class ClearingTests(SynchronousTestCase):
     @slow
     def test_freed(self) -> None:
         """
-        The old state's tables are freed without the garbage collector; returned data and waiting queries stay valid.
+        After a snapshot is restored, the old state's tables are emptied in delayed steps, without the garbage
+        collector. A list that was read before keeps its entries, and a watch on the new state is still woken.
         """
         it = Driven()
         for number in range(3 * STEP_ROWS):

@@ -86,7 +86,10 @@ class OrderedRowsTests(SynchronousTestCase):
         self.assertEqual(same, [False] + [True] * 9)
 
     def test_shortRangeIsCopied(self):
-        """After a short range, a change copies no block."""
+        """
+        A range of the whole table shares its block, so the next write copies the block. A range of only ten rows does
+        not mark the block as shared.
+        """
         rows = filled(BLOCK_ROWS)
         block = rows.range().blocks[0]
         rows.put(b"000001", 77)
@@ -97,7 +100,7 @@ class OrderedRowsTests(SynchronousTestCase):
         self.assertFalse(block.shared)
 
     def test_newestLooksAtNoWholeBlock(self):
-        """The newest row is found by the blocks, not by the rows."""
+        """Asking a range of whole blocks for its newest row a second time examines no row."""
         asked = []
         rows = OrderedRows(lambda row: asked.append(row) or row)
         for n in range(10 * BLOCK_ROWS):
@@ -108,7 +111,10 @@ class OrderedRowsTests(SynchronousTestCase):
         self.assertEqual(asked, [])
 
     def test_tellsWhatItHolds(self):
-        """A range knows the size of the rows that only it keeps in memory."""
+        """
+        C{bytes_replaced} of a range is the size of its rows that were replaced or deleted in the table since it was
+        taken. The range still returns those old rows.
+        """
         rows = OrderedRows(weigh=len)
         rows.put(b"a", "xxx")
         rows.put(b"b", "yy")
@@ -133,7 +139,10 @@ class OrderedRowsTests(SynchronousTestCase):
         self.assertLessEqual(len(asked), 10)
 
     def test_newestAfterSplitsAndDeletions(self) -> None:
-        """After a split, blocks know their newest row; after its deletion, it is searched for in steps."""
+        """
+        The newest row is found without examining any row, even after blocks were split. After the newest rows are
+        deleted, that is true again once C{settle_in_steps} has run, which takes several steps.
+        """
         asked: list[int] = []
         rows: OrderedRows[int] = OrderedRows(lambda row: asked.append(row) or row)  # type: ignore[func-returns-value]
         for number in range(8 * BLOCK_ROWS):

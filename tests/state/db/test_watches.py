@@ -20,7 +20,7 @@ class WatchesTests(SynchronousTestCase):
         return self.watches.wait(keys, lambda: self.woken.append(name))  # type: ignore[arg-type]
 
     def test_onlyWhoAskedIsWoken(self) -> None:
-        """A key wakes its own watches and those of its prefixes, and no others, in the order of their registration."""
+        """A change of a key wakes the watches on that key and on its prefixes. All other watches keep waiting."""
         self.wait("key", kv_key(b"a/b"))
         self.wait("other key", kv_key(b"a/bc"))
         self.wait("prefix", kv_prefix(b"a/"))
@@ -42,13 +42,13 @@ class WatchesTests(SynchronousTestCase):
         self.assertFalse(self.watches)
 
     def test_sameKeyTwice(self) -> None:
-        """A duplicate key in a watch has no effect."""
+        """Cancelling a watch that names the same key twice leaves no watch behind."""
         wait = self.wait("twice", kv_key(b"a"), kv_key(b"a"))
         self.watches.cancel(wait)  # type: ignore[arg-type]
         self.assertFalse(self.watches)
 
     def test_cancel(self) -> None:
-        """A cancelled watch is not woken and uses no memory; others stay."""
+        """Cancelling a watch, even twice, removes it without a call. Another watch on the same key is still woken."""
         first = self.wait("first", kv_key(b"a"), kv_prefix(b"x"))
         self.wait("second", kv_key(b"a"))
         third = self.wait("third", kv_key(b"a"))
@@ -87,7 +87,7 @@ class WatchesTests(SynchronousTestCase):
         self.assertFalse(self.watches)
 
     def test_wakeAll(self) -> None:
-        """After a restore, all watches are woken once."""
+        """C{wake_all} calls each watch once, even one with several keys, and removes all watches."""
         self.wait("a", kv_key(b"a"), kv_prefix(b"p"))
         self.wait("b", service("web"))
         self.watches.wake_all()

@@ -52,7 +52,10 @@ class MissingPrefixTests(SynchronousTestCase):
     """Comparison with Consul's rule."""
 
     def test_wakesWhereverATreeWould(self) -> None:
-        """A write that changes the node that Consul watches also wakes the watch here."""
+        """
+        A watch on a prefix without keys is woken by each write that changes the radix tree node that Consul would watch
+        for this prefix. A prefix that has keys needs no extra watch keys.
+        """
         self.patch(sorted_rows, "BLOCK_ROWS", 2)
 
         @settings(max_examples=tries(100))
@@ -77,7 +80,10 @@ class MissingPrefixTests(SynchronousTestCase):
         wakes()
 
     def test_sleeps(self) -> None:
-        """Other writes wake no watch, so watches on other prefixes have no overhead for a write."""
+        """
+        For a prefix without keys, C{extra_watch_keys} returns only the nearby prefix and key that must be watched too.
+        For a prefix that has keys, it returns nothing.
+        """
         keys = ordered_rows([b"config/app/a", b"config/app/b", b"config/web/a", b"jobs/1"])
         for prefix, watched in {
             b"config/app,dev/": (kv_prefix(b"config/a"), kv_key(b"config/web/a")),

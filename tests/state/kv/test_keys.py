@@ -49,7 +49,10 @@ class WritingTests(SynchronousTestCase):
         self.assertIsNone(entry.value)
 
     def test_cas(self) -> None:
-        """cas writes if the index is right; 0 means that the key must not exist."""
+        """
+        The operation C{cas} writes a key only if the given index is the key's ModifyIndex. The index 0 means that the
+        key must not exist.
+        """
         self.assertIs(self.it.kv("cas", b"a", b"1", modify_index=4), False)
         self.assertIs(self.it.kv("cas", b"a", b"1", modify_index=0), True)
         self.assertIs(self.it.kv("cas", b"a", b"2", modify_index=0), False)
@@ -57,7 +60,10 @@ class WritingTests(SynchronousTestCase):
         self.assertEqual(self.kv.get(b"a")[0], 4)
 
     def test_deleteCAS(self) -> None:
-        """delete-cas deletes if the index is right; a missing key counts as deleted."""
+        """
+        The operation C{delete-cas} deletes a key only if the given index is its ModifyIndex. For a missing key, it
+        reports success.
+        """
         self.it.kv("set", b"a")
         self.assertIs(self.it.kv("delete-cas", b"a", modify_index=9), False)
         self.assertIs(self.it.kv("delete-cas", b"a", modify_index=1), True)
@@ -104,7 +110,7 @@ class IndexTests(SynchronousTestCase):
         self.kv = self.it.store.kv
 
     def test_emptyStore(self) -> None:
-        """The index is never 0."""
+        """Reads of an empty store return the index 1, not 0."""
         self.assertEqual(self.kv.get(b"a"), (1, None))
         self.assertEqual(self.kv.list(b""), (1, []))
         self.assertEqual(self.kv.keys(b"a/"), (1, []))
@@ -136,7 +142,10 @@ class IndexTests(SynchronousTestCase):
         self.assertEqual(self.kv.list(b"x/"), (6, []))
 
     def test_reaping(self) -> None:
-        """Tombstones up to an index are removed; then the prefix has the store's index."""
+        """
+        Reaping removes the tombstones (records of deleted keys) up to an index and keeps later ones. A prefix whose
+        tombstone was removed has the index of the whole store. An unknown tombstone operation is refused.
+        """
         for key in (b"x", b"y"):
             self.it.kv("set", key)
             self.it.kv("delete", key)
@@ -168,7 +177,10 @@ class LockTests(SynchronousTestCase):
         self.it.session(S2)
 
     def test_lockAndUnlock(self) -> None:
-        """Only one session can hold a lock; the lock index counts its acquisitions."""
+        """
+        While a session holds a lock, another session can neither acquire nor release it. The lock index rises with each
+        new holder, but not when the holder locks again.
+        """
         self.assertIs(self.it.kv("lock", b"k", b"1", session=S1), True)
         self.assertIs(self.it.kv("lock", b"k", b"2", session=S2), False)
         self.assertIs(self.it.kv("lock", b"k", b"2", session=S1), True)
@@ -181,14 +193,17 @@ class LockTests(SynchronousTestCase):
         self.assertEqual(self.kv.held_by(S2), [b"k"])
 
     def test_sessionIsChecked(self) -> None:
-        """A lock needs an existing session."""
+        """
+        Locking is refused without a session or with an unknown one, and unlocking without a session. Unlocking a key
+        that does not exist returns C{False}.
+        """
         self.assertEqual(str(self.it.kv("lock", b"k")), "missing session")
         self.assertEqual(str(self.it.kv("lock", b"k", session="gone")), 'invalid session "gone"')
         self.assertEqual(str(self.it.kv("unlock", b"k")), "missing session")
         self.assertIs(self.it.kv("unlock", b"k", session=S1), False)
 
     def test_setKeepsTheHolder(self) -> None:
-        """Locks are advisory: any client may write, and the holder stays."""
+        """A plain write to a locked key changes its value but not the session that holds the lock."""
         self.it.kv("lock", b"k", b"1", session=S1)
         self.it.kv("set", b"k", b"2", session=S2)
         entry = self.kv.get(b"k")[1]

@@ -42,7 +42,10 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual([one.id for one in self.sessions.of_node("n2")[1]], [OTHER])
 
     def test_refusals(self) -> None:
-        """The checks of a session must exist and not be critical; the texts are Consul's."""
+        """
+        Creating a session is refused, with an error that names the cause, if its ID is empty, its behavior is unknown,
+        its node is missing, or one of its checks is missing, critical or has no ID.
+        """
         self.it.check("n1", "bad", "critical")
         for expected, fields in (
             ("Missing session ID", {"id": ""}),
@@ -82,7 +85,10 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(self.sessions.index, 7)
 
     def test_delete(self) -> None:
-        """With the behavior delete, its keys are deleted; the lock delay is limited."""
+        """
+        Destroying a session with the behavior C{delete} deletes the key that it has locked. The key's lock delay is cut
+        to C{LOCK_DELAY_MAX}.
+        """
         self.it.session(ID, behavior="delete", lock_delay=10 * LOCK_DELAY_MAX)
         self.it.kv("lock", b"k", session=ID)
         self.it.destroy(ID)
@@ -118,7 +124,9 @@ class SessionTests(SynchronousTestCase):
             self.assertEqual((len(woken), len(other)), (1, 0), name)
 
     def test_warningIsNoEnd(self) -> None:
-        """A warning, or another check's failure, does not end it."""
+        """
+        A session stays alive if its check has a warning, or if a check that it does not depend on becomes critical.
+        """
         self.it.session(ID, node_checks=("serfHealth",))
         self.it.check("n1", "serfHealth", "warning")
         self.it.check("n1", "else", "critical")
@@ -143,7 +151,10 @@ class SessionTests(SynchronousTestCase):
 
     @slow
     def test_longChain(self) -> None:
-        """A chain of sessions and their checks ends with its first one, also if it is longer than Python's stack."""
+        """
+        Destroying one session ends a chain of 1,200 sessions, each of which depends on a check that follows the session
+        before it. The chain is longer than Python's recursion limit.
+        """
         for number in range(1200):
             self.follow(f"c{number}", f"s{number}")
             self.it.session(f"id{number}", name=f"s{number}", node_checks=(f"c{max(0, number - 1)}",))
@@ -151,7 +162,10 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(self.it.store.sessions.list()[1], [])
 
     def test_orderOfChain(self) -> None:
-        """A check is written after the sessions that it ends, as in Consul. So it names the first session."""
+        """
+        If several sessions depend on a check that follows them, and one is destroyed, the check's output names that
+        session, not one of those that end as a result.
+        """
         self.follow("c", "s")
         for id in "abc":
             self.it.session(id, name="s", node_checks=("c",))
@@ -159,7 +173,10 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(self.it.store.catalog.check("n1", "c").output, "Session 'b' is invalid")
 
     def test_manyOfOneCheck(self) -> None:
-        """The sessions of a check are listed once, although each of them makes it fail."""
+        """
+        If 50 sessions depend on a check that follows them, destroying one ends them all, and the check's sessions are
+        looked up only once.
+        """
         self.follow("c", "s")
         for number in range(50):
             self.it.session(f"id{number}", name="s", node_checks=("c",))

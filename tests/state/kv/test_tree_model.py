@@ -78,7 +78,10 @@ class TreeModelTests(SynchronousTestCase):
         self.patch(snapshot, "PIECE_RECORDS", 2)
 
     def test_seeds(self):
-        """The store always has the keys of the model, and a snapshot has those of its start."""
+        """
+        After random transactions, the store has the same keys as a dictionary that models it. A snapshot that is
+        written between the transactions has the keys of the moment at which it began.
+        """
         for seed in seeds("tree-model", 150):
             try:
                 self.check(_Run(seed))

@@ -78,7 +78,10 @@ class EventsTests(SynchronousTestCase):
         self.following.register("n1")
 
     def test_putAndDelete(self) -> None:
-        """A write that changes nothing, and the deletion of nothing, are no events."""
+        """
+        Setting and deleting a key give C{put} and C{delete} events with the old and the new value. Writing the same
+        value again, or deleting a missing key, gives no event.
+        """
         kv = self.following.kv
         kv("set", b"a", b"1")
         kv("set", b"a", b"1")
@@ -89,7 +92,10 @@ class EventsTests(SynchronousTestCase):
         self.assertEqual(self.following.events(), expected)
 
     def test_locks(self) -> None:
-        """A lock is acquired, used and released, by request and by the end of the session."""
+        """
+        Acquiring a lock, writing the locked key and releasing the lock give C{lock}, C{put} and C{unlock} events that
+        name the session. The end of the session gives an C{unlock} event too.
+        """
         following = self.following
         following.session(SESSION)
         following.kv("lock", b"a", b"1", session=SESSION)
@@ -126,7 +132,10 @@ class EventsTests(SynchronousTestCase):
         self.assertEqual(self.following.events(prefix=b"b"), [expected[1], expected[3]])
 
     def test_expiry(self) -> None:
-        """The deletion of an expired key repeats its time. A write that changes only this time is no event."""
+        """
+        A deletion that carries the key's time of expiry gives an C{expire} event, and one without it a C{delete} event.
+        A write that changes only the time of expiry gives no event.
+        """
         kv = self.following.kv
         for key in (b"a", b"b", b"c"):
             kv("set", key, b"1", expires_at=1000)
@@ -141,7 +150,7 @@ class EventsTests(SynchronousTestCase):
         )
 
     def test_tree(self) -> None:
-        """The deletion of a tree is one message with all its keys."""
+        """Deleting a tree gives a C{delete} event for each of its keys, all with the same index."""
         for key in (b"a/1", b"a/2", b"b"):
             self.following.kv("set", key, b"1")
         self.following.kv("delete-tree", b"a/")
@@ -150,7 +159,10 @@ class EventsTests(SynchronousTestCase):
         )
 
     def test_hugeTree(self) -> None:
-        """The deletion of a very large tree begins a new history. Its keys are not encoded."""
+        """
+        Deleting a tree that exceeds the limit of bytes or of events discards the history: reading from an earlier index
+        raises L{EventsGone}. Later writes give events again.
+        """
         for limit, most in (("ENTRY_BYTES_MAX", 3000), ("EVENTS_MAX", 2)):
             self.patch(kv_events, limit, most)
             began = self.following.index
@@ -178,7 +190,10 @@ class HistoryTests(SynchronousTestCase):
         return following
 
     def test_entries(self) -> None:
-        """The number of log entries is limited."""
+        """
+        With a limit of 5 entries, the history keeps the events of the last 5 writes. Asking for older ones raises
+        L{EventsGone}.
+        """
         for count in range(8):
             gone = max(0, count - 5)
             self.assertEqual(len(self.writing(count, HistoryLimits(entries=5)).events(gone)), count - gone)
@@ -187,7 +202,10 @@ class HistoryTests(SynchronousTestCase):
         self.assertRaises(EventsGone, following.events, 14)
 
     def test_age(self) -> None:
-        """The age of kept events is limited. When nothing is left, the history goes on with the next event."""
+        """
+        Events that are older than the history's time limit are dropped, and asking for them raises L{EventsGone}. After
+        all events were dropped, the next write is recorded as usual.
+        """
         following = self.writing(20, HistoryLimits(seconds=50.0), seconds=10)
         self.assertEqual([event[0] for event in following.events(15)], [16, 17, 18, 19, 20])
         self.assertRaises(EventsGone, following.events, 14)
@@ -200,8 +218,8 @@ class HistoryTests(SynchronousTestCase):
 
     def test_bytes(self) -> None:
         """
-        The size of the history is limited. Each event has its value and the one before, in base64: four thirds of a
-        unit together.
+        A history that is limited to four times C{SIZE_UNIT} keeps 3 or 4 of 20 events. Each event takes four thirds of
+        a unit, since it has an old and a new value of half a unit each, in base64.
         """
         following = Following(limits=HistoryLimits(bytes=4 * SIZE_UNIT))
         for number in range(20):
@@ -210,7 +228,10 @@ class HistoryTests(SynchronousTestCase):
         self.assertIn(following.history.last - following.history.start, (3, 4))
 
     def test_longRead(self) -> None:
-        """Long histories are read in parts."""
+        """
+        One read of the history covers at most C{READ_ENTRIES_MAX} indexes, and returns the index at which the next read
+        continues.
+        """
         following = Following()
         following.kv("set", b"a", b"1")
         following.applied_index = following.index = READ_ENTRIES_MAX + 10
@@ -226,7 +247,10 @@ class HistoryTests(SynchronousTestCase):
         return Following(disk, index=snapshot)
 
     def test_restart(self) -> None:
-        """Log entries that are applied again are not written twice."""
+        """
+        After a crash, the log entries since the snapshot are applied again, and the history has each event exactly
+        once.
+        """
         first = Following()
         for key in b"abcdef":
             first.kv("set", bytes([key]), b"1")
@@ -239,7 +263,10 @@ class HistoryTests(SynchronousTestCase):
         self.assertEqual([(event[0], event[2]) for event in second.events()], [*enumerate("abcdef", 1)])
 
     def test_gap(self) -> None:
-        """After a snapshot that has more than the history, a new history begins."""
+        """
+        If a server restarts from a snapshot that is newer than its last event, the old events are gone, and the history
+        begins at the snapshot's index.
+        """
         first = Following()
         first.kv("set", b"a", b"1")
         first.disk.synced(1)
@@ -249,7 +276,10 @@ class HistoryTests(SynchronousTestCase):
         self.assertEqual([event[0] for event in second.events(5)], [6])
 
     def test_replaced(self) -> None:
-        """If the state is replaced while the server runs, the history is of no use, whatever index it had."""
+        """
+        If the state is replaced while the server runs, the earlier events are discarded, even those with a higher index
+        than the new state.
+        """
         following = Following()
         for key in b"abc":
             following.kv("set", bytes([key]), b"1")
@@ -260,11 +290,14 @@ class HistoryTests(SynchronousTestCase):
         self.assertEqual([event[2] for event in following.events(2)], ["x"])
 
     def test_ahead(self) -> None:
-        """An index that this server has not reached is refused; the door tries again for a while."""
+        """Asking for the events after an index that the server has not reached raises L{IndexNotReached}."""
         self.assertRaises(IndexNotReached, Following().events, 1)
 
     def test_fullDisk(self) -> None:
-        """On a full disk the history begins anew with each batch. Once there is room, it goes on."""
+        """
+        If an event cannot be written because the disk is full, asking for it raises L{EventsGone}. Once the disk has
+        room, new events are recorded again.
+        """
         following = Following()
         following.kv("set", b"a", b"1")
         following.disk.full = True
@@ -286,7 +319,9 @@ class HistoryTests(SynchronousTestCase):
         self.assertEqual([event[2] for event in following.events(1)], ["b"])
 
     def test_failedDisk(self) -> None:
-        """Without a disk there are no events, but the state goes on."""
+        """
+        After the history's disk has failed, the feed raises L{Unavailable} with the cause, but keys are still written.
+        """
         following = Following()
         self.patch(following.history, "add", lambda *arguments: (_ for _ in ()).throw(DiskFailed("broken")))
         following.kv("set", b"a", b"1")
@@ -311,7 +346,10 @@ class WaitingTests(SynchronousTestCase):
         return self.following.feed.wait(prefix, reader), reader
 
     def test_prefixes(self) -> None:
-        """Only those are called whose prefix fits, and once."""
+        """
+        A write calls the waiting readers whose prefix matches its key. A reader that was called is not called by the
+        next write.
+        """
         for name, prefix in (("all", b""), ("a", b"a"), ("ab", b"ab"), ("b", b"b")):
             self.wait(name, prefix)
         self.following.kv("set", b"a", b"1")
@@ -320,7 +358,7 @@ class WaitingTests(SynchronousTestCase):
         self.assertEqual(self.called[2:], [("ab", 2)])
 
     def test_cancelled(self) -> None:
-        """A cancelled reader is not called, nor counted."""
+        """A cancelled reader is not called, while another reader of the same prefix is."""
         first, second = self.wait("1", b"a"), self.wait("2", b"a")
         self.following.feed.cancel(*first)
         self.following.kv("set", b"a", b"1")
@@ -331,7 +369,10 @@ class WaitingTests(SynchronousTestCase):
         self.assertEqual(self.called, [("2", 1)])
 
     def test_many(self) -> None:
-        """Of many readers, the first are called at once. A later event does not call the others earlier or again."""
+        """
+        A write calls only C{WOKEN_AT_ONCE} waiting readers immediately. The others, unless cancelled, are called once
+        in later steps, with the index of that write, even if a second write comes in between.
+        """
         readers = [self.wait(str(number), b"a") for number in range(2 * WOKEN_AT_ONCE + 10)]
         self.following.kv("set", b"a", b"1")
         self.assertEqual(len(self.called), WOKEN_AT_ONCE)

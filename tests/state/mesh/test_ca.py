@@ -52,7 +52,9 @@ class RootsTests(DrivenTestCase):
         self.assertEqual(self.tables.index("connect-ca-roots"), self.it.index)
 
     def test_outdatedIndex(self) -> None:
-        """With an outdated index, nothing changes, although the result is true."""
+        """
+        Setting the CA's roots with an index that is not the current one changes nothing, although it returns C{True}.
+        """
         self.ca("set-roots", roots=(ACTIVE,))
         before = rows(self.it.store)
         self.assertIs(self.ca("set-roots", index=77, roots=(replace(OTHER, active=True),)), True)
@@ -68,7 +70,10 @@ class RootsTests(DrivenTestCase):
         self.assertEqual(rows(self.it.store), before)
 
     def test_withTheConfiguration(self) -> None:
-        """Roots and configuration in one command; if the configuration is refused, the new roots stay, as in Consul."""
+        """
+        C{set-roots-config} writes the CA's roots and its configuration. If the configuration is refused for an outdated
+        index, the new roots are stored nevertheless, as in Consul.
+        """
         self.ca("set-config", config=CAConfiguration(cluster_id="c"))
         known = self.it.index
         result = self.ca("set-roots-config", roots=(ACTIVE,), config=CAConfiguration(modify_index=known, provider="x"))
@@ -94,7 +99,9 @@ class ConfigurationTests(DrivenTestCase):
         self.assertEqual(self.tables.ca_config.rows, {"": expected})
 
     def test_compared(self) -> None:
-        """With a ModifyIndex, it is only written if the index is current."""
+        """
+        A CA configuration that has a C{ModifyIndex} is written only if that is the index of the stored configuration.
+        """
         refusal = "ModifyIndex did not match existing"
         self.refused(self.ca("set-config", config=CAConfiguration(modify_index=3)), refusal)
         self.ca("set-config", config=CAConfiguration(cluster_id="c"))
@@ -129,7 +136,10 @@ class BuiltinTests(DrivenTestCase):
         self.assertEqual(self.ca("increment-provider-serial"), first + 2)
 
     def test_leaves(self) -> None:
-        """The command for a signed leaf certificate changes nothing."""
+        """
+        The command for a signed leaf certificate returns its log index and changes no row. With an unknown operation,
+        it is refused.
+        """
         before = rows(self.it.store)
         self.assertEqual(self.it.apply(Command.CONNECT_CA_LEAF, CALeafRequest(op="increment-index")), self.it.index)
         self.refused(self.it.apply(Command.CONNECT_CA_LEAF, CALeafRequest(op="x")), "Invalid CA operation 'x'")
@@ -145,7 +155,10 @@ class FederationTests(DrivenTestCase):
         return self.it.apply(Command.FEDERATION_STATE, request)
 
     def test_kept(self) -> None:
-        """Federation states are stored by datacenter, ignoring case; the primary's index is kept, or set."""
+        """
+        Federation states are written and deleted by datacenter, ignoring case. C{primary_modify_index} is the given
+        one, or else the index of the write. Deleting a missing state changes no index.
+        """
         self.assertIs(self.ask("upsert", datacenter="dc2"), True)
         first = self.it.index
         row = self.tables.federation_states.rows["dc2"]
@@ -170,7 +183,10 @@ class IntentionTests(DrivenTestCase):
     """The former format of intentions, without configuration entries."""
 
     def test_endOfTheOldForm(self) -> None:
-        """All are removed, and the new format is recorded."""
+        """
+        C{delete-all} removes the intentions in the old format, and records in the system metadata that intentions are
+        now config entries.
+        """
         self.tables.preserved[Command.INTENTION] = [{b"ID": b"x"}]
         self.assertIsNone(self.it.apply(Command.INTENTION, IntentionRequest(op="delete-all")))
         self.assertNotIn(Command.INTENTION, self.tables.preserved)
@@ -179,7 +195,8 @@ class IntentionTests(DrivenTestCase):
 
     def test_othersStop(self) -> None:
         """
-        Changes in the old format cannot be applied while it is in use: the server stops, since its state would differ.
+        Creating an intention in the old format raises L{UnknownCommand} while that format is in use. After
+        C{delete-all} has ended the format, the command is refused as invalid.
         """
         self.assertRaises(UnknownCommand, self.it.apply, Command.INTENTION, IntentionRequest(op="create"))
         self.it.apply(Command.INTENTION, IntentionRequest(op="delete-all"))

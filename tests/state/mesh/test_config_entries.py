@@ -23,7 +23,10 @@ class WrittenTests(EntriesTestCase):
         self.assertEqual(self.entries.index, self.it.index)
 
     def test_comparing(self) -> None:
-        """A comparison with 0 is for a missing entry; the result is whether the comparison succeeded."""
+        """
+        C{upsert-cas} and C{delete-cas} change an entry only if the given index is its ModifyIndex, and return whether
+        they did. The index 0 means that the entry must not exist.
+        """
         self.assertIs(self.change("upsert-cas", "service-defaults", "web", modify_index=7), False)
         self.assertIs(self.change("upsert-cas", "service-defaults", "web"), True)
         written = self.it.index
@@ -34,7 +37,7 @@ class WrittenTests(EntriesTestCase):
         self.assertEqual((self.entries.list(), self.entries.index), ((), self.it.index))
 
     def test_delete(self) -> None:
-        """Deleting a missing entry has no effect."""
+        """Deleting an existing config entry raises the index of the entries, but deleting a missing one does not."""
         self.put("mesh")
         written = self.it.index
         self.assertIsNone(self.change("delete", "service-defaults", "web"))
@@ -55,7 +58,10 @@ class WrittenTests(EntriesTestCase):
         self.refused("invalid config entry operation type: turn", "mesh", op="turn")
 
     def test_virtualAddress(self) -> None:
-        """A service with a configuration entry has an address while there is an entry or an instance."""
+        """
+        A service keeps its virtual IP as long as it has a config entry or an instance. An entry for the wildcard C{*}
+        gets no virtual IP.
+        """
         self.it.switch_virtual_ips_on()
         address = self.it.store.virtual_ips.of_service
         self.put("service-resolver", "web")
@@ -76,7 +82,10 @@ class FittingTests(EntriesTestCase):
     """Changes that conflict with other entries."""
 
     def test_circles(self) -> None:
-        """A chain must not lead back to itself."""
+        """
+        A resolver or splitter is refused if it would close a cycle of services. A resolver that redirects a service to
+        itself is accepted.
+        """
         self.put("service-resolver", "a", Redirect={"Service": "b"})
         self.put("service-resolver", "d", Redirect={"Service": "d"})
         self.refused(
@@ -97,7 +106,10 @@ class FittingTests(EntriesTestCase):
         )
 
     def test_protocols(self) -> None:
-        """Routers and splitters need HTTP, and all services of a chain need the same protocol."""
+        """
+        A splitter is refused for a service with the protocol TCP. Once a splitter exists, changes that would make its
+        service or one of its targets use TCP are refused.
+        """
         needs = (
             'discovery chain "web" uses a protocol "tcp" that does not permit advanced routing or splitting behavior'
         )
@@ -114,14 +126,17 @@ class FittingTests(EntriesTestCase):
         )
 
     def test_subsets(self) -> None:
-        """A subset that is in use cannot be removed."""
+        """Deleting a resolver is refused while another resolver redirects to one of its subsets."""
         self.put("service-resolver", "web", Subsets={"v1": {}})
         self.put("service-resolver", "old", Redirect={"Service": "web", "ServiceSubset": "v1"})
         self.refused('service "web" does not have a subset named "v1"', "service-resolver", "web", op="delete")
 
     @slow
     def test_manySplitters(self) -> None:
-        """A long row of splitters gives an error, which is the same on every server."""
+        """
+        A splitter that would make a chain of more than 300 splitters is refused with an error that names this limit,
+        even if little of Python's stack is left.
+        """
         self.put("proxy-defaults", Config={"protocol": "http"})
         for at in range(300, -1, -1):
             self.put("service-splitter", f"s{at}", Splits=[{"Weight": 100, "Service": f"s{at + 1}"}])
@@ -134,7 +149,10 @@ class FittingTests(EntriesTestCase):
             )
 
     def test_permissions(self) -> None:
-        """Permissions for requests need HTTP."""
+        """
+        An intention with HTTP permissions is refused unless its destination uses HTTP. The entry that sets this
+        protocol cannot be deleted afterwards.
+        """
         sources = [{"Name": "a", "Permissions": [{"Action": "allow", "HTTP": {"PathExact": "/"}}]}]
         text = 'service "web" has protocol "tcp", which is incompatible with L7 intentions permissions'
         self.refused(text, "service-intentions", "web", Sources=sources)
@@ -156,7 +174,10 @@ class FittingTests(EntriesTestCase):
         self.refused(text, "service-defaults", "api", MutualTLSMode="permissive")
 
     def test_exported(self) -> None:
-        """An exported service must be in this datacenter, and must keep its protocol and targets."""
+        """
+        A service cannot be both exported to a peer and redirected to another datacenter, whichever is written first. An
+        exported TCP service cannot be redirected to another service either.
+        """
         services = [{"Name": "web", "Consumers": [{"Peer": "west"}]}]
         self.put("service-resolver", "web", Redirect={"Datacenter": "dc2"})
         abroad = 'peer exported service "web" contains cross-datacenter resolver redirect'
@@ -173,7 +194,10 @@ class FittingTests(EntriesTestCase):
         )
 
     def test_exportedChain(self) -> None:
-        """Among the failover targets, only the resolver counts, unless requests are split."""
+        """
+        An exported service may fail over to a service whose splitter leads to a failover in another datacenter. A
+        splitter of the exported service itself that leads there is refused.
+        """
         self.put("proxy-defaults", Config={"protocol": "http"})
         self.put("service-resolver", "far", Failover={"*": {"Datacenters": ["dc2"]}})
         self.put("service-splitter", "other", Splits=[{"Weight": 100, "Service": "far"}])
@@ -183,14 +207,19 @@ class FittingTests(EntriesTestCase):
         self.refused(text, "service-splitter", "web", Splits=[{"Weight": 100, "Service": "far"}])
 
     def test_exportedAll(self) -> None:
-        """Exporting all services means those with a chain, which is removed with its last entry."""
+        """
+        While all services are exported with C{*}, a splitter that is the only entry of its service can be deleted.
+        """
         self.put("service-defaults", "api", Protocol="http")
         self.put("service-splitter", "web", Splits=[{"Weight": 100, "Service": "api"}])
         self.put("exported-services", "default", Services=[{"Name": "*", "Consumers": [{"Peer": "west"}]}])
         self.assertIsNone(self.change("delete", "service-splitter", "web"))
 
     def test_otherCase(self) -> None:
-        """An entry that is deleted with another case of its name is checked as if it stayed, as in Consul."""
+        """
+        A resolver whose subset is in use can be deleted by its name in another case, because the validation then treats
+        the entry as still present, as in Consul.
+        """
         self.put("service-resolver", "web", Subsets={"v1": {}})
         self.put("service-resolver", "old", Redirect={"Service": "web", "ServiceSubset": "v1"})
         self.assertIsNone(self.change("delete", "service-resolver", "WEB"))

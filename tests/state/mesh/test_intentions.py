@@ -42,7 +42,10 @@ class IntentionTests(EntriesTestCase):
         return [] if entry is None else [(one.name, one.action, one.precedence) for one in entry.sources]
 
     def test_changed(self) -> None:
-        """The first intention creates the entry, the last one deletes it; the most exact is first."""
+        """
+        The first intention for a destination creates its config entry, and deleting the last one deletes the entry. An
+        exact source is listed before C{*}. Deleting a missing intention changes nothing.
+        """
         self.assertIsNone(self.mutate("upsert", "*", action="deny"))
         self.assertIsNone(self.mutate("upsert", "web", action="deny"))
         self.assertIsNone(self.mutate("upsert", "web", action="allow"))
@@ -67,7 +70,10 @@ class IntentionTests(EntriesTestCase):
         self.assertEqual(self.sources(), [])
 
     def test_older(self) -> None:
-        """An intention with an id keeps its creation time; it cannot be mixed with the new format."""
+        """
+        Updating an intention in the older format, which has an ID, keeps its creation time. Creating one is refused if
+        its source already has one, or if the destination has an intention in the new format.
+        """
         self.assertIsNone(self.older("create", "web", "i1", OLD))
         self.assertIsNone(self.older("update", "web", "i1", NEW, description="d"))
         entry: Any = self.entries.get("service-intentions", "db")
@@ -80,7 +86,10 @@ class IntentionTests(EntriesTestCase):
         self.assertIn("cannot use legacy intention API", str(self.older("create", "web", "i3", OLD)))
 
     def test_read(self) -> None:
-        """Intentions are sorted by precedence: exact names, then any source, then any destination."""
+        """
+        Intentions are listed by precedence: exact names, then any source, then any destination. Lookups by source or
+        destination include the wildcards, and the first match decides whether a connection is allowed.
+        """
         for source, destination, action in (
             ("*", "*", "deny"),
             ("web", "*", "allow"),
@@ -138,6 +147,8 @@ class IntentionTests(EntriesTestCase):
         self.assertRaises(InvalidRequest, self.it.store.intentions.with_id, "i1")
 
     def test_oldForm(self) -> None:
-        """Before the end of the old format, entries cannot be changed."""
+        """
+        Writing an intention is refused until the system metadata records that intentions are stored as config entries.
+        """
         self.it.store.tables.metadata.remove("intention-format")
         self.assertIsInstance(self.mutate("upsert", "web", action="allow"), InvalidRequest)

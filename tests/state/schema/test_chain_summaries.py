@@ -140,7 +140,10 @@ class ChainSummariesTests(EntriesTestCase):
         self.put("service-defaults", "other")
 
     def test_onlyTouchedChains(self) -> None:
-        """No kind of write compiles the chains of other services."""
+        """
+        Writing config entries of various kinds compiles only the discovery chains of the services that are written or
+        that route to them, not those of all 30 services with routers.
+        """
         self.put("proxy-defaults", "global", Config={"protocol": "http"})
         for number in range(30):
             self.put("service-router", f"s{number}", Routes=[{"Destination": {"Service": f"t{number}"}}])

@@ -123,7 +123,10 @@ class PiecesTests(SynchronousTestCase):
         self.assertEqual((self.piece(one, 1, 0, 2), self.piece(two, 1, 1, 2)), (None, False))
 
     def test_newTerm(self) -> None:
-        """A part of a newer term removes incomplete commands of older terms."""
+        """
+        A part from a newer Raft term discards the parts from older terms, so a command is applied only once its
+        discarded part is sent again.
+        """
         one, two = cut(command(b"k", b"v" * 9), 2)
         self.piece(one, 1, 0, 2, term=3)
         self.piece(command(b"x", b"y"), 2, 0, 1, term=4)
@@ -163,7 +166,7 @@ class PiecesTests(SynchronousTestCase):
             self.assertRaises(Corrupt, self.machine.store.tables.chunks.restore, value)
 
     def test_badPieces(self) -> None:
-        """A malformed part has no effect, on any server."""
+        """A part is refused if its extensions are malformed, or if its position or number of parts is out of range."""
         for bad in (
             b"",
             extensions(1, 2, 2),
@@ -180,7 +183,7 @@ class PiecesTests(SynchronousTestCase):
         self.assertIsInstance(self.piece(b"x", 1, 4, 5), InvalidRequest)
 
     def test_emptyPieceIsNone(self) -> None:
-        """An empty part is ignored."""
+        """A command is not applied if one of its parts is empty, since that part is treated as missing."""
         one, two = cut(command(b"k", b"v"), 2)
         self.piece(one, 1, 0, 3)
         self.piece(b"", 1, 1, 3)
@@ -188,7 +191,10 @@ class PiecesTests(SynchronousTestCase):
         self.assertIsNone(self.value())
 
     def test_checkpoints(self) -> None:
-        """A checkpoint of Consul's log store is not a part."""
+        """
+        A checkpoint of Consul's log store is recognized by its data together with its extensions. Applying it returns
+        C{None}, not the error for a malformed part.
+        """
         mark = bytes.fromhex("03a59203d6f9d1af") + bytes(16)
         self.assertTrue(is_checkpoint(CHECKPOINT, mark))
         self.assertFalse(is_checkpoint(CHECKPOINT, extensions(1, 0, 1)))
@@ -212,12 +218,15 @@ class ExtensionsTests(SynchronousTestCase):
 
     @given(st.integers(0, (1 << 64) - 1), st.integers(0, (1 << 32) - 1), st.integers(0, (1 << 32) - 1))
     def test_numbers(self, number: int, place: int, count: int) -> None:
-        """Any numbers are decoded again."""
+        """
+        C{read_extensions} returns the command's number, the part's position and the number of parts as they were
+        encoded.
+        """
         self.assertEqual(read_extensions(extensions(number, place, count)), (number, place, count))
 
     @given(st.binary(max_size=30))
     def test_anything(self, data: bytes) -> None:
-        """Any bytes give three numbers, or are refused."""
+        """C{read_extensions} raises no exception other than L{InvalidRequest} for arbitrary bytes."""
         try:
             read_extensions(data)
         except InvalidRequest:

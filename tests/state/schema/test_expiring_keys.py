@@ -38,14 +38,14 @@ class ExpiringKeysTests(SynchronousTestCase):
         return [(entry.expires_at, entry.key) for entry in entries if entry.expires_at]
 
     def test_bytes(self) -> None:
-        """Only records of keys that expire have the field."""
+        """An encoded key has the field C{ExpiresAt} only if the key has a time of expiry."""
         self.assertNotIn(b"ExpiresAt", encode(DirEntry(key=b"a")))
         self.assertIn(b"ExpiresAt", encode(DirEntry(key=b"a", expires_at=1)))
 
     def test_writes(self) -> None:
         """
-        Every write sets the time or removes it. That alone changes no index, since Consul's servers must compute the
-        same ones, and wakes no client.
+        Each write of a key sets or removes its time of expiry. A write that changes only this time changes no index and
+        wakes no watch, while one that also changes the value wakes the watch.
         """
         self.it.kv("set", b"a", b"1", expires_at=50)
         woken = self.it.watch(kv_key(b"a"))
@@ -60,7 +60,7 @@ class ExpiringKeysTests(SynchronousTestCase):
         self.assertEqual((self.expiring(), woken), ([(90, b"a")], [4]))
 
     def test_lostLock(self) -> None:
-        """A key keeps its time when its lock is lost with the session."""
+        """A locked key keeps its time of expiry when the session that holds the lock is destroyed."""
         self.it.register("n1")
         session = "11111111-aaaa-4aaa-8aaa-000000000001"
         self.it.session(session)
@@ -82,7 +82,10 @@ class ExpiringKeysTests(SynchronousTestCase):
 
     @slow
     def test_anyOrder(self) -> None:
-        """After any writes, transactions that fail, and deleted trees, the order is that of the keys in the store."""
+        """
+        After random writes, failed transactions and deleted trees, the index of expiring keys has exactly the stored
+        keys that have a time of expiry, sorted by that time.
+        """
         for seed in range(60):
             rng = Random(seed)
             self.setUp()
@@ -110,7 +113,10 @@ class ExpiringKeysTests(SynchronousTestCase):
             self.assertEqual(len(self.it.store.tables.expiring_keys), len(wanted), f"seed {seed}")
 
     def test_snapshot(self) -> None:
-        """A restored snapshot has the times, in order."""
+        """
+        A restored snapshot has the same keys with the same times of expiry, in the same order. One of the 20 keys has
+        the time 0, and so does not expire.
+        """
         for number in range(20):
             self.it.kv("set", b"%02d" % number, b"1", expires_at=(number * 7) % 20)
         machine = StateMachine()

@@ -155,7 +155,10 @@ class GatewayTests(SynchronousTestCase):
         self.assertEqual(kinds("b"), {"mail": "", "bank": "service"})
 
     def test_indexes(self) -> None:
-        """The index of a row is the newer one of the entry and the service."""
+        """
+        The link between a gateway and a service has the CreateIndex of the gateway's entry. Its ModifyIndex is that of
+        the entry or of the service's registration, whichever is later.
+        """
         self.register("bank")
         self.write("terminating-gateway", "out", Services=[{"Name": "bank"}, {"Name": "mail"}])
         self.register("mail")
@@ -163,7 +166,11 @@ class GatewayTests(SynchronousTestCase):
         self.assertEqual([(row.create_index, row.modify_index) for row in rows], [(2, 2), (2, 3)])
 
     def test_addresses(self) -> None:
-        """A gateway has the virtual addresses of the services that it names, which keep them as long as it does."""
+        """
+        An instance of a terminating gateway has a tagged address with the virtual IP of each service in its entry. A
+        service that is deregistered keeps its IP there, and a change of only the entry's metadata does not modify the
+        instance.
+        """
         for fact in ("virtual-ips", "virtual-ips-term-gateway"):
             entry = SystemMetadataEntry(key=fact, value="true")
             self.driven.apply(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entry))
@@ -187,7 +194,10 @@ class GatewayTests(SynchronousTestCase):
         self.assertEqual(service and service.modify_index, index)
 
     def test_addressesOfOthers(self) -> None:
-        """Any instance with the gateway's name has them, as in Consul: all servers of a group need the same state."""
+        """
+        An instance that has a terminating gateway's name but another kind also gets the virtual IPs of the gateway's
+        services, as in Consul. A service keeps its IP after it is removed from that gateway's entry.
+        """
         for fact in ("virtual-ips", "virtual-ips-term-gateway"):
             entry = SystemMetadataEntry(key=fact, value="true")
             self.driven.apply(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entry))
@@ -207,7 +217,10 @@ class GatewayTests(SynchronousTestCase):
         self.assertEqual(str(result), "serviceName is required")
 
     def test_listed(self) -> None:
-        """The list of all services includes gateways, and is kept up to date."""
+        """
+        After each change of gateways and their services, the cached list of services equals a newly computed one. The
+        list shows which services are behind a gateway, and how many services each gateway has.
+        """
         listings = self.driven.store.listings
         listings.services.rows()
         listener = {"Port": 80, "Services": [{"Name": "*"}]}

@@ -22,7 +22,10 @@ class ServiceTagsTests(SynchronousTestCase):
     """Instances are added, changed and removed."""
 
     def test_sameAsAfresh(self) -> None:
-        """After any changes, including undone ones, and for any case of the names."""
+        """
+        After random changes and rollbacks, the cached list of services and their tags equals one computed from all
+        instances, also for names that differ only in case.
+        """
         rng, tables = Random(3), Tables()
         for _ in range(2000):
             mark = tables.mark()
@@ -43,7 +46,7 @@ class ServiceTagsTests(SynchronousTestCase):
             self.assertEqual(list(tables.service_tags.all().items()), list(afresh(tables).items()))
 
     def test_givenAway(self) -> None:
-        """A returned list does not change any more."""
+        """A list of services and tags that was returned earlier does not change when a service's tags change."""
         tables = Tables()
         tables.services.put(("n", "s"), NodeService(id="s", service="web", tags=("a",)))
         given = tables.service_tags.all()

@@ -17,7 +17,9 @@ class UsageTests(SynchronousTestCase):
     """The counts are the same as newly computed ones."""
 
     def test_sameAsAfresh(self) -> None:
-        """After any changes, including undone ones."""
+        """
+        After random changes and rollbacks, the stored counts of instances by kind equal those computed from all rows.
+        """
         rng, tables = Random(5), Tables()
         for _ in range(500):
             mark = tables.mark()
