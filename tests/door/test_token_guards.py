@@ -30,7 +30,10 @@ class AuthorizerTests(EndpointTestCase):
     """The permissions of one token."""
 
     def test_filtered(self):
-        """Only the response whose rows were filtered says so, and never to the anonymous token."""
+        """
+        When rows are filtered out of a response, only that response's authorizer is marked as C{hidden}. For a request
+        without a token or with the anonymous one, nothing is marked.
+        """
         for secret, is_told in (("secret", True), ("", False), (ANONYMOUS_SECRET, False)):
             token = TokenAuthorizer(secret=secret)
             one = token.for_response()
@@ -44,7 +47,10 @@ class AuthorizerTests(EndpointTestCase):
         self.assertTrue(ALLOW_ALL.reads_every("service"))
 
     def test_keyPrefixes(self):
-        """With many rules each key is checked, unless the token reads all."""
+        """
+        C{reads_keys} is true for a prefix that the token may read. If the token has more key rules than the limit, it
+        is true only if the token may read every key.
+        """
         self.assertTrue(permitted("key_prefix:read:a").reads_keys(b"a"))
         self.patch(authorizers, "_KEY_RULES_MAX", 0)
         self.assertEqual([permitted(f"key_prefix:read:{name}").reads_keys(b"a") for name in ("a", "")], [False, True])
@@ -78,7 +84,7 @@ class StateTests(EndpointTestCase):
         self.assertTrue(ACLContext("deny", is_primary=False, keeps_own_tokens=lambda: True).has_tokens)
 
     def test_ownTokens(self):
-        """A former primary's state decides only about the tokens that it has, and only while it keeps them."""
+        """C{is_own_token} is true only for a stored token, and only while the datacenter keeps its own tokens."""
         for keeps in (True, False):
             self.server.acl.keeps_own_tokens = Mock(return_value=keeps)
             self.assertEqual([is_own_token(self.server, one) for one in ("boss", "new")], [keeps, False])
@@ -126,7 +132,10 @@ class StateTests(EndpointTestCase):
         self.assertTrue(is_in_replica(self.server, "new"))
 
     def test_accessors(self):
-        """Stored tokens and the recovery token have an accessor."""
+        """
+        C{accessor_of} returns the accessor ID of a stored token and of the recovery token, and "" for an unknown
+        secret.
+        """
         resolver = self.resolver()
         resolver.recover_with("recovery")
         self.assertEqual([*map(resolver.accessor_of, ("boss", "recovery", "new"))], [an_id(1), "agent-recovery:a", ""])
@@ -140,7 +149,7 @@ class StateTests(EndpointTestCase):
         self.assertEqual(str(self.assertRaises(ACLNotFound, secondary.authorizer, "new")), ACLNotFound.text)
 
     def test_leaderWaitsForNothing(self):
-        """The leader has every token."""
+        """The leader does not wait for an unknown token to be replicated to it: C{arrival} returns C{None}."""
         self.assertIsNone(NewTokens(self.server).arrival("new"))
 
 
@@ -148,7 +157,10 @@ class WatchTests(EndpointTestCase):
     """Callbacks for the permissions of a token that servers resolve."""
 
     def test_resolution(self):
-        """There is one resolution at a time. Its refusal is a change, and an outage is none."""
+        """
+        A watch reports a change if the lookup of its token ends with "ACL not found", but not if the lookup fails for
+        lack of a leader. Only one lookup runs at a time.
+        """
         for error, changes in ((NoLeader(), []), (ACLNotFound(), [1])):
             self.setUp()
             known, changed = [], []

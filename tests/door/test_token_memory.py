@@ -47,7 +47,10 @@ class DeletedTokensTests(SynchronousTestCase):
         self.assertIs(self.served.context.authorizer("boss").decision, decision())
 
     def test_restored(self):
-        """A restored state ends the tokens that it lacks, and its own tokens end when they are deleted."""
+        """
+        After a restore, a token that the restored state lacks is refused. A token that is created later works until it
+        is deleted.
+        """
         self.served.context.authorizer("boss")
         self.served.store.adopt(Store())
         self.assertRaises(ACLNotFound, self.served.context.authorizer, "boss")

@@ -68,7 +68,10 @@ class TokensTests(SynchronousTestCase):
         return authorizer
 
     def test_refusals(self) -> None:
-        """Errors have Consul's messages."""
+        """
+        A missing permission, an unknown token and the reserved secret "manage" are refused. The first two get Consul's
+        messages; for an unknown token, the message depends on whether ACLs are bootstrapped.
+        """
         served = Guarded()
 
         def no(secret: str, *question: str) -> str:
@@ -117,7 +120,10 @@ class TokensTests(SynchronousTestCase):
         self.assertTrue(served.context.authorizer("").may("read", "key", "a"))
 
     def test_notCaughtUp(self) -> None:
-        """While the state is not complete, no token is refused as unknown. The recovery token already works."""
+        """
+        Until a server has caught up with the log, requests wait, except those with the recovery token. Their
+        permissions are checked when it has caught up; if that takes too long, they fail with C{NoLeader}.
+        """
         served = Guarded()
         served.context.status = served.context.status._replace(is_leader=False, leader_known=False, caught_up=False)
         served.context.token_resolver = access = StateTokenResolver(
@@ -161,13 +167,15 @@ class TokensTests(SynchronousTestCase):
         unrestricted.require("write", "acl")
 
     def test_keysGuarded(self) -> None:
-        """An endpoint checks the permission."""
+        """A read of a key without a token is denied, and a write with a token that permits it succeeds."""
         served = Guarded()
         self.assertRaises(PermissionDenied, served.call, "KVS.Get", get(b"a"))
         self.successResultOf(served.door.call("KVS.Apply", put(b"a"), Context(token="boss")))
 
     def test_localTokens(self) -> None:
-        """In other datacenters, a local token counts as the anonymous token."""
+        """
+        A request that is forwarded to another datacenter loses its token if the token is local, and keeps a global one.
+        """
         served = Guarded()
         served.token("here", 2, local=True)
         sent: list[tuple[Any, Context]] = []

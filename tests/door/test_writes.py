@@ -36,7 +36,7 @@ class StepsTests(SynchronousTestCase):
             self.assertIsNotNone(served.store.config_entries.get(ServiceConfigEntry.KIND, "web"))
 
     def test_sameTurn(self) -> None:
-        """The last step of a write sees the write that is proposed before it. So an equal entry is not proposed."""
+        """When two writes of an equal config entry run in steps at the same time, only one is proposed to the log."""
         served = Served()
         served.context.slices = TimeSlicer(served.clock, 0.0)
         for _ in range(2):
@@ -49,7 +49,10 @@ class IntegerTests(SynchronousTestCase):
     """Integers and times in writes by RPC. A server that runs Consul crashes at one that does not fit its type."""
 
     def test_ranges(self) -> None:
-        """A write is proposed only if its integers fit."""
+        """
+        A write with an integer outside its field's 64-bit range is refused; one with the largest valid value is
+        proposed.
+        """
         served = Served()
 
         def put(flags: int) -> object:
@@ -79,7 +82,9 @@ class IntegerTests(SynchronousTestCase):
         self.successResultOf(maybeDeferred(write, pack_time(1)))
 
     def test_deletedEntry(self) -> None:
-        """The deletion of a config entry leaves out the entry's content, and with it any invalid value."""
+        """
+        The deletion of a config entry is proposed even if the entry in the request has an integer that is out of range.
+        """
         served = Served()
         for method, limit in (("ConfigEntry.Apply", 1), ("ConfigEntry.Delete", 2**63)):
             request = ConfigEntryRequest(entry=ServiceConfigEntry(name="web", max_inbound_connections=limit))

@@ -60,7 +60,9 @@ class TargetTests(SynchronousTestCase):
                     raise AssertionError(f"{name} fails for {data!r}") from error
 
     def test_plantedErrors(self) -> None:
-        """The first inputs get deep into each parser, and the target reports an error there."""
+        """
+        Each fuzz target raises an error that is planted in an inner function of its parser, given only its seed inputs.
+        """
         for name, target in TARGETS.items():
             seeds = list(target.seeds())
             with patch(f"txconsul.{INNER_FUNCTIONS[name]}", side_effect=_Planted), self.assertRaises(_Planted):

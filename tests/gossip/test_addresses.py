@@ -16,7 +16,10 @@ class ParseTests(SynchronousTestCase):
     """Parsed addresses."""
 
     def test_addresses(self) -> None:
-        """Hosts with and without ports, with names of nodes before them, and IPv6 with or without brackets."""
+        """
+        C{parse} splits an address into node name, host and port. The name and the port are optional, and an IPv6
+        address without a port needs no brackets.
+        """
         for text, expected in (
             ("10.0.0.1", JoinAddress("", "10.0.0.1", 8301)),
             ("10.0.0.1:7", JoinAddress("", "10.0.0.1", 7)),
@@ -55,12 +58,12 @@ class ParseTests(SynchronousTestCase):
         st.integers(0, 65535),
     )
     def test_round(self, host: str, port: int) -> None:
-        """A formatted address is parsed again."""
+        """Parsing the result of C{join_address} gives the original host and port."""
         self.assertEqual(parse(join_address(host, port), 1), JoinAddress("", host, port))
 
     @given(st.text(alphabet="[]:/%.0123456789abcdefx ²") | st.text())
     def test_anything(self, text: str) -> None:
-        """Any text is an address or refused."""
+        """For any text, C{parse} either raises C{BadAddress} or returns a port from 0 to 65535."""
         try:
             place = parse(text, 8301)
         except BadAddress:
@@ -73,7 +76,10 @@ class AddressTests(SynchronousTestCase):
     """Distinguishing IP addresses and names."""
 
     def test_spellings(self) -> None:
-        """IP addresses have one canonical form, without a zone; IPv4 in IPv6 is IPv4."""
+        """
+        C{address_of} returns an IP address in its shortest form, without a zone, and an IPv4-mapped address as IPv4.
+        For any other text it returns C{None}.
+        """
         self.assertEqual(address_of("FD00:0:0::1"), "fd00::1")
         self.assertEqual(address_of("fe80::1%eth0"), "fe80::1")
         self.assertEqual(address_of("::ffff:10.0.0.1"), "10.0.0.1")
@@ -82,7 +88,7 @@ class AddressTests(SynchronousTestCase):
 
     @given(st.ip_addresses())
     def test_any(self, address: object) -> None:
-        """Every address is recognized."""
+        """C{address_of} turns any IP address into a valid one, which a second call leaves unchanged."""
         found = address_of(str(address))
         assert found is not None
         self.assertEqual(address_of(found), found)

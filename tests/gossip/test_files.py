@@ -34,7 +34,10 @@ class MeasuredTests(SynchronousTestCase):
     """How long it takes to write Serf's snapshot."""
 
     def test_written(self) -> None:
-        """Appending lines and writing the whole file are measured apart."""
+        """
+        The C{measured} callback is called for an append to the snapshot file and for a rewrite, and is told which it
+        was.
+        """
         clock, took = Clock(), Counter[bool]()
         file = SnapshotFile(
             self.mktemp(),
@@ -131,7 +134,7 @@ class SnapshotTests(PoolCase):
 
     @inlineCallbacks
     def test_thread(self) -> Any:
-        """Files can be written in a thread."""
+        """A node whose snapshot file is written in a thread rejoins the other member after a restart."""
         thread = DiskThread(DirectNetwork(reactor).clock, "gossip")
         _, two = yield self.pair(worker=thread)
         yield two.stopService()
@@ -216,7 +219,10 @@ class CoalescingTests(PoolCase):
 
     @inlineCallbacks
     def test_coalesces(self) -> Any:
-        """A pool can coalesce events of several members, and deliver only the last user events; also when it stops."""
+        """
+        With coalescing, joins are delivered as C{MembersChanged} events. Of two user events with the same name only the
+        last is delivered, at the latest when the pool stops; one that is sent with C{coalesce=False} does not wait.
+        """
         clock: Any = reactor
         times = {"coalesce_period": 0.4, "quiescent_period": 0.3}
         settings = Settings(timing=QUICK, **times, user_coalesce_period=60.0, user_quiescent_period=60.0)

@@ -49,7 +49,7 @@ class GossipInMemoryTests(SynchronousTestCase):
         return {one.name: one.status for one in pool.core.members}
 
     def test_failingProbeCallback(self) -> None:
-        """An error of C{on_probed} is logged, and the node still follows its pool."""
+        """An error of C{on_probed} is logged, and the node still delivers events after another member stops."""
         first, second, _ = self.pools(1)
         first.on_probed = lambda: 1 / 0
         self.clock.advance(3)
@@ -82,14 +82,17 @@ class GossipInMemoryTests(SynchronousTestCase):
         self.assertIs(self.statuses(first)["b"], MemberStatus.LEFT)
 
     def test_secondLeave(self) -> None:
-        """A node that has left ends a further leave at once."""
+        """A second C{leave} of a node that has already left succeeds at once."""
         pool = self.pools(1)[0]
         pool.leave()
         self.clock.advance(15)
         self.successResultOf(pool.leave())
 
     def test_partition(self) -> None:
-        """A node that is cut off for minutes has failed, and is alive again after that."""
+        """
+        A node that is cut off for two minutes and the other members see each other as failed. After the network is
+        repaired, all see each other as alive.
+        """
         pools = self.pools(1)
         alive = dict.fromkeys("abc", MemberStatus.ALIVE)
         self.assertEqual([self.statuses(pool) for pool in pools], [alive] * 3)
@@ -104,7 +107,7 @@ class GossipInMemoryTests(SynchronousTestCase):
         self.assertEqual([self.statuses(pool) for pool in pools], [alive] * 3)
 
     def test_killed(self) -> None:
-        """A killed process has failed within seconds."""
+        """Another member sees a killed node as failed within 30 seconds."""
         pools = self.pools(2)
         pools[2].stopService()
         self.wire.hosts["c"].kill()
@@ -112,7 +115,10 @@ class GossipInMemoryTests(SynchronousTestCase):
         self.assertEqual(self.statuses(pools[0])["c"], MemberStatus.FAILED)
 
     def test_forcedToLeave(self) -> None:
-        """The caller of a forced leave is notified when it was broadcast, or when the pool stops."""
+        """
+        C{force_leave} fires once the other members see the failed node as left. If the caller cancels it or the pool
+        stops first, it fails with C{CancelledError}.
+        """
         pools = self.pools(3)
         pools[2].stopService()
         self.wire.hosts["c"].kill()
@@ -131,7 +137,9 @@ class GossipInMemoryTests(SynchronousTestCase):
         self.failureResultOf(stopped, CancelledError)
 
     def test_thinLink(self) -> None:
-        """The exchange of a large state may take longer than the timeout of a stream."""
+        """
+        A join that fetches a large state over a slow link succeeds, although it lasts longer than the stream timeout.
+        """
         first = self.pools(1)[0]
         for number in range(400):
             first.core.event("e", Random(number).randbytes(400), self.clock.seconds())

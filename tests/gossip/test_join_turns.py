@@ -60,13 +60,13 @@ class JoinTurnsTests(MemoryPoolCase):
         return node
 
     def test_rejoin(self):
-        """A restarted node fetches the state once."""
+        """A restarted node with three stored members fetches the pool's state over a single TCP connection."""
         node = self.open_slow(4, stored=(1, 2, 3))
         self.advance(8)
         self.assertEqual((node.counts["tcp.connect"], node.has_fetched_state), (1, True))
 
     def test_rejoinAfterOtherJoin(self):
-        """The rejoin ends when another join has found the stored members."""
+        """A second rejoin opens no connection of its own if the join in progress finds the stored members."""
         node = self.open_slow(4, stored=(1, 2, 3))
         self.advance(0.5)
         node.rejoin()
@@ -137,7 +137,7 @@ class JoinTurnsTests(MemoryPoolCase):
         self.assertEqual(self.successResultOf(turn), 1)
 
     def test_bounded(self):
-        """The wait ends although the response is still being read."""
+        """C{wait_for_turn} fires after about C{WAIT_SECONDS_MAX}, even if a join is still reading its response."""
         node = self.open_slow(100)
         node.join("10.0.0.1", 7946)
         self.advance(1)
@@ -148,7 +148,7 @@ class JoinTurnsTests(MemoryPoolCase):
         self.successResultOf(turn)
 
     def test_stateOfOther(self):
-        """A state that another node sends holds up nothing."""
+        """C{wait_for_turn} fires at once while the node receives the state of another node that is joining it."""
         node = self.open_slow(2)
         self.members[0].join(*node.address)
         self.advance(1)
@@ -156,7 +156,10 @@ class JoinTurnsTests(MemoryPoolCase):
         self.advance(3)
 
     def test_stalled(self):
-        """A response that stops halfway holds up others for a second."""
+        """
+        If a join's response stops after its first byte, C{wait_for_turn} fires within about a second, before that join
+        ends.
+        """
         self.wire.host("n8", "10.0.0.8").listen("tcp:7946", Factory.forProtocol(FirstByteOnly))
         node = self.open(9)
         joined = node.join("10.0.0.8", 7946).addErrback(lambda _: None)

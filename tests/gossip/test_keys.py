@@ -22,7 +22,7 @@ class OverlapTests(SynchronousTestCase):
         return self.sent[-1]
 
     def test_otherKey(self):
-        """The use of another key does not wait."""
+        """A query to use the old key is sent at once, without waiting for the query that is in progress."""
         self.queries.start("use", b"old", 0)
         self.assertEqual(len(self.sent), 2)
 

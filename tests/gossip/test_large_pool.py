@@ -48,7 +48,10 @@ class LargePoolTests(SynchronousTestCase):
         return pool
 
     def test_join(self) -> None:
-        """With each layer, a join ends when all members are known, although the stream was closed before."""
+        """
+        A join of a large pool ends only when all members are known, and the next join passes them on to a third node.
+        Both hold with and without compression and encryption.
+        """
         for options in ({"compress": False}, {"compress": True}, {"compress": True, "keyring": Keyring([bytes(32)])}):
             large, new, third = self.open(**options), self.open(**options), self.open(**options)
             large.do(lambda node, now: node.serve(PushPull(False, MEMBERS, b""), now))
@@ -62,7 +65,7 @@ class LargePoolTests(SynchronousTestCase):
             self.assertEqual(len(third.core.members), len(MEMBERS) + 3)
 
     def test_ignoreOld(self) -> None:
-        """A join that ignores old events still does so at the end of its merge."""
+        """A node that joins a large pool receives an earlier user event only if it joins without C{ignore_old}."""
         large = self.open()
         large.do(lambda node, now: node.serve(PushPull(False, MEMBERS, b""), now))
         large.fire("old", b"", coalesce=False)

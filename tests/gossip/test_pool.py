@@ -96,7 +96,7 @@ class GossipTests(PoolCase):
 
     @inlineCallbacks
     def test_portTaken(self) -> Any:
-        """A port that is in use is an error, for TCP and UDP."""
+        """Opening a pool on the port of another pool fails with C{CannotListenError}."""
         pool = yield self.open("a")
         host, port = pool.address
         twin = GossipPool(DirectNetwork(reactor), "b", settings=Settings(timing=QUICK), host=host, port=port)
@@ -104,7 +104,9 @@ class GossipTests(PoolCase):
 
     @inlineCallbacks
     def test_silence(self) -> Any:
-        """Connections without data, and aborted ones, are logged."""
+        """
+        A join fails with "i/o timeout" if the other side stays silent, and with "EOF" if it closes the connection.
+        """
         pool = yield self.open("a")
         self.patch(pool.core.swim, "timing", replace(QUICK, stream_timeout=0.2))
         for protocol, problem in ((Protocol, "read tcp {}: i/o timeout"), (_HangUp, "EOF")):
@@ -180,7 +182,10 @@ class HostileTests(PoolCase):
 
     @inlineCallbacks
     def test_slow(self) -> Any:
-        """A connection without data is closed after a while; the number of connections is limited."""
+        """
+        Connections that send only one byte are all closed without a response, also when there are more than
+        C{STREAMS_MAX}.
+        """
         self.patch(protocols, "STREAMS_MAX", 3)
         pool = yield self.open("a")
         answers = [self.send(pool, b"\x06") for _ in range(5)]
@@ -191,7 +196,10 @@ class HostileTests(PoolCase):
 
     @inlineCallbacks
     def test_packets(self) -> Any:
-        """Each invalid packet is refused, before and after the pool has opened."""
+        """
+        Random packets raise no exception and add no member. A pool that is not open yet also accepts an invalid packet
+        without an exception.
+        """
         pool = yield self.open("a")
         random = Random(5)
         for _ in range(200):

@@ -92,20 +92,25 @@ class RestartTests(SynchronousTestCase):
         self.assertEqual(statuses, [MemberStatus.ALIVE] * 2)
 
     def test_left(self) -> None:
-        """The leave of the last run does not apply to the next."""
+        """A node that has left and is restarted stays in the pool; its earlier leave does not remove it again."""
         self.suspect(7)
         self.leave()
         self.assertStays()
 
     def test_refutedWhileLeaving(self) -> None:
-        """An incarnation counts that the node has reached after it began to leave."""
+        """
+        A restarted node stays in the pool even if it was suspected, with a high incarnation number, while it was
+        leaving.
+        """
         self.web.leave()
         self.suspect(5000)
         self.leave()
         self.assertStays()
 
     def test_crashed(self) -> None:
-        """An incarnation counts that the node has reached just before a crash."""
+        """
+        A node that is suspected at incarnation number 7 and then crashes restarts at 9, above the 8 of its refutation.
+        """
         self.suspect(7)
         self.kill()
         self.assertEqual(self.open("web").core.swim.me.incarnation, 9)
@@ -119,7 +124,7 @@ class RestartTests(SynchronousTestCase):
         self.assertStays()
 
     def test_lastIncarnation(self) -> None:
-        """A restart ends the effect of a false claim that has used up the incarnations."""
+        """A node restarts at incarnation number 1 if a false suspicion has pushed its number to the maximum."""
         self.suspect(INCARNATION_MAX - 1)
         self.kill()
         self.assertEqual(self.open("web").core.swim.me.incarnation, 1)

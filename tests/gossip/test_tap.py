@@ -41,7 +41,7 @@ class OptionsTests(SynchronousTestCase):
         self.assertIsInstance(plugin.options(), GossipOptions)
 
     def test_all(self) -> None:
-        """All options have an effect."""
+        """The command-line options are parsed into the addresses to join and the arguments of the pool."""
         said = options(
             *("--name", "one", "--bind", "0.0.0.0:1", "--advertise", "[fd00::1]:2", "--timing", "wan"),
             *("--tag", "role=db", "--tag", "empty=", "--join", "10.0.0.1", "--join", "10.0.0.2:3"),

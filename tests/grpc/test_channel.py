@@ -39,7 +39,7 @@ class StatusTests(SynchronousTestCase):
     """L{status_and_message}."""
 
     def test_invalid(self) -> None:
-        """A status that is no number, or too long for one, counts as unknown."""
+        """A numeric C{grpc-status} is parsed; an empty, negative or overlong one gives C{UNKNOWN}."""
         for text, status in ((b"14", 14), (b"", UNKNOWN), (b"-1", UNKNOWN), (b"9" * 5000, UNKNOWN)):
             self.assertEqual(status_and_message({b"grpc-status": text}), (status, ""))
 
@@ -122,7 +122,10 @@ class ChannelTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_earlyPing(self) -> None:
-        """A call without a response gets a ping soon. The next early one needs a message, as Consul demands."""
+        """
+        The channel pings the server when a call gets no response for C{QUIET_SECONDS}. It sends the next such ping only
+        after it has received a message.
+        """
 
         def is_pinged() -> bool:
             self.channel.call("/test/List", "server", b"", Collector())
@@ -150,7 +153,10 @@ class ChannelTests(SynchronousTestCase):
 
     @given(st.lists(st.tuples(st.integers(0, 10), st.integers(0, 255), st.integers(0, 3), st.binary(max_size=12))))
     def test_anyFrames(self, frames: list[tuple[int, int, int, bytes]]) -> None:
-        """No frames cause an exception, and a call ends once."""
+        """
+        Arbitrary HTTP/2 frames raise no exception, and the call has reported exactly one error once the connection is
+        lost.
+        """
         self.setUp()
         _, listener = self.call()
         self.exchange()

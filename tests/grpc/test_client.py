@@ -127,7 +127,10 @@ class TalkTests(SynchronousTestCase):
         self.assertEqual((talk.there.heard, talk.here.heard), ([b"one", long, b"two"], [b"", long]))
 
     def test_slow(self) -> None:
-        """A slow receiver gets at most one window; the rest follows when it continues."""
+        """
+        While a receiver is busy with its first message, later ones wait at the sender. All arrive in order when it
+        continues.
+        """
         talk = Talk()
         talk.there.slow = True
         messages = [bytes([number]) * 30_000 for number in range(6)]
@@ -189,7 +192,10 @@ class TalkTests(SynchronousTestCase):
         self.assertEqual((talk.here.ends, talk.transports[1].disconnecting), (["stopped"], True))
 
     def test_refused(self) -> None:
-        """The client gets the status and the text."""
+        """
+        A call that the server refuses fails at the client with the error's gRPC status and text. A call of an unknown
+        method fails with C{UNIMPLEMENTED}.
+        """
         for error, status in (
             (Misplaced("not here"), StatusCode.FAILED_PRECONDITION),
             (NoLeader(), StatusCode.UNAVAILABLE),
@@ -234,7 +240,9 @@ class TalkTests(SynchronousTestCase):
             self.assertEqual(talk.there.heard, [])
 
     def test_brokenListener(self) -> None:
-        """An exception on one side ends the call and is logged; the other side gets no details."""
+        """
+        An exception in the server's message handler is logged, and the client's call fails with the status C{INTERNAL}.
+        """
         talk = Talk()
         talk.there.received = lambda message: 1 // 0  # type: ignore[method-assign]
         talk.here.say(b"x")
@@ -243,7 +251,7 @@ class TalkTests(SynchronousTestCase):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_question(self) -> None:
-        """One request gets one response."""
+        """A L{UnaryConversation} sends its one request and stores the server's reply as C{answer}."""
         question = UnaryConversation(b"hello")
         talk = Talk(speak=question.begin, stays=True)
         self.assertEqual(talk.there.heard, [b"hello"])

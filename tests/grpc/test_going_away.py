@@ -38,14 +38,17 @@ class GoAwayTests(SynchronousTestCase):
     """A GOAWAY frame ends a call only if it has an error, or if the server has not accepted the call."""
 
     def test_ping(self) -> None:
-        """The ping of an H2PING check needs no stream."""
+        """A ping succeeds although the server sends a GOAWAY frame that allows no stream."""
         ping = SinglePing()
         ping.makeConnection(StringTransport())
         respond(ping, GoAwayFrame(last_stream_id=0))
         self.successResultOf(ping.ended)
 
     def test_call(self) -> None:
-        """A call to a cluster peer, or of a gRPC check."""
+        """
+        A single call gets its response if the server's GOAWAY frame still covers its stream, and fails with C{CallLost}
+        after the other GOAWAY frames.
+        """
         for goaway in (COVERS, *FAILURES):
             question = UnaryConversation(b"")
             call = SingleCall("/a", "b", question.begin)

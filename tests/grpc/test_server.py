@@ -73,7 +73,10 @@ class CallTests(SynchronousTestCase):
         self.assertEqual(answers.stopped, 1)
 
     def test_halves(self) -> None:
-        """The size of incomplete requests is limited; finished ones do not count."""
+        """
+        An incomplete request is refused with C{RESOURCE_EXHAUSTED} if it takes the bytes held for all incomplete
+        requests over the limit. Resetting a request releases its bytes.
+        """
         held = self.client.server._server.held
         held.most = 250
         first, second = (self.client.ask("/test/List", framed(bytes(200))[:150], end=False) for _ in range(2))
@@ -83,7 +86,7 @@ class CallTests(SynchronousTestCase):
         self.assertEqual(held.taken, 0)
 
     def test_givenUpAtOnce(self) -> None:
-        """A request and its reset in one packet have no effect on others."""
+        """After requests that are each reset in the same packet, the connection stays open and serves the next call."""
         http = self.client._http
         for _ in range(3):
             number = http.get_next_available_stream_id()
@@ -184,7 +187,7 @@ class CallTests(SynchronousTestCase):
         self.assertTrue(self.client.transport.disconnected or self.client.transport.disconnecting)
 
     def test_pingAfterOneInterval(self) -> None:
-        """The interval counts from the last received data."""
+        """The server sends a ping exactly C{SILENCE_SECONDS} after the last data that it has received."""
         self.client.clock.advance(5)
         self.client.ask("/test/List", framed(b""))
         for seconds, pings in ((SILENCE_SECONDS - 1, 0), (1, 1), (SILENCE_SECONDS - 1, 1), (1, 2)):

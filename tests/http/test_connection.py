@@ -19,7 +19,10 @@ class AnswerTests(Case):
     """The answer to one request."""
 
     def test_answer(self) -> None:
-        """Status, date, the application's head, length and body; the connection stays."""
+        """
+        A response consists of the status line, the date, the application's headers, the length and the body. The
+        connection stays open, and the application sees the client's address.
+        """
         protocol, transport = self.open()
         protocol.dataReceived(get(b"/a"))
         self.assertEqual(transport.taken(), b"HTTP/1.1 200 OK\r\n" + DATE + b"X: y\r\nContent-Length: 2\r\n\r\n/a")
@@ -35,7 +38,7 @@ class AnswerTests(Case):
         self.assertEqual(len(calls), 1)
 
     def test_date(self) -> None:
-        """The date is right to the second."""
+        """The C{Date} header of a later response shows the current time, to the second."""
         protocol, transport = self.open()
         protocol.dataReceived(get())
         self.clock.advance(61)
@@ -68,7 +71,10 @@ class AnswerTests(Case):
         self.assertTrue(transport.disconnecting)
 
     def test_applicationCloses(self) -> None:
-        """An answer can be the last; those that wait behind it are cancelled."""
+        """
+        When the application marks a response as the last, the connection closes after it and later requests are
+        cancelled.
+        """
         protocol, transport = self.open()
         protocol.dataReceived(get(b"/wait1") + get(b"/last") + get(b"/wait2"))
         self.application.answer(b"/wait1")
@@ -87,14 +93,17 @@ class AnswerTests(Case):
         self.assertTrue(transport.disconnecting)
 
     def test_noContent(self) -> None:
-        """204 has no length."""
+        """A response with status 204 has no C{Content-Length} header."""
         factory = HTTPFactory(lambda request: HTTPResponse(204), self.clock, now_utc=self.clock.seconds)
         protocol, transport = self.open(factory)
         protocol.dataReceived(get())
         self.assertEqual(transport.value(), b"HTTP/1.1 204 No Content\r\n" + DATE + b"\r\n")
 
     def test_applicationFails(self) -> None:
-        """An application that raises, fails, or answers nonsense: 500, logged, and the next request is answered."""
+        """
+        If the application raises, fails later or returns something that is no response, the client gets status 500 and
+        the error is logged. Later requests on the connection are still answered.
+        """
         protocol, transport = self.open()
         protocol.dataReceived(get(b"/raise") + get(b"/a") + get(b"/nonsense") + get(b"/wait") + get(b"/b"))
         self.application.waiting[b"/wait"].errback(ZeroDivisionError())
@@ -118,7 +127,7 @@ class PipelineTests(Case):
     """Many requests in flight on one connection."""
 
     def test_oneWrite(self) -> None:
-        """Requests that came together are answered together."""
+        """The responses to 20 requests that arrive together are sent in order, in a single write."""
         protocol, transport = self.open()
         protocol.dataReceived(b"".join(get(b"/%d" % i) for i in range(20)))
         self.assertEqual(bodies(transport.value()), [b"/%d" % i for i in range(20)])
@@ -139,7 +148,10 @@ class PipelineTests(Case):
         self.assertEqual(bodies(transport.taken()), [b"/wait4", b"/5"])
 
     def test_firedDeferreds(self) -> None:
-        """Deferreds that have fired already are as good as answers, however many there are."""
+        """
+        If the application returns Deferreds that have already fired, 1,000 pipelined requests are all answered in
+        order.
+        """
         factory = HTTPFactory(lambda request: succeed(HTTPResponse(200, b"", request.target)), self.clock)
         protocol, transport = self.open(factory)
         protocol.dataReceived(b"".join(get(b"/%d" % i) for i in range(1000)))
@@ -178,7 +190,10 @@ class PipelineTests(Case):
         self.assertFalse(transport.paused)
 
     def test_boundedQueueBytes(self) -> None:
-        """Large bodies fill the queue sooner."""
+        """
+        Of ten pipelined requests with 400 kB bodies, only three reach the application before reading pauses. The others
+        follow as responses are given.
+        """
         waiting: list[Deferred[HTTPResponse]] = []
 
         def later(request: Request) -> Deferred[HTTPResponse]:
@@ -225,7 +240,9 @@ class PipelineTests(Case):
         self.assertFalse(transport.paused)
 
     def test_boundedTurnBytes(self) -> None:
-        """Large answers use up a turn sooner."""
+        """
+        Of 40 responses of 100 kB, less than 1 MB is written in the first reactor turn; the rest follows in later turns.
+        """
         factory = HTTPFactory(lambda request: HTTPResponse(200, b"", b"a" * 100_000), self.clock)
         protocol, transport = self.open(factory)
         protocol.dataReceived(get() * 40)
@@ -234,7 +251,10 @@ class PipelineTests(Case):
         self.assertEqual(len(bodies(transport.value())), 40)
 
     def test_backPressure(self) -> None:
-        """While the transport holds enough, nothing is read or answered."""
+        """
+        While the transport has paused the protocol, no request is read or answered. The request is answered on
+        resuming.
+        """
         protocol, transport = self.open()
         protocol.pauseProducing()
         self.assertTrue(transport.paused)
@@ -249,7 +269,10 @@ class TurnTests(Case):
     """Connections that have much to do, and the others."""
 
     def test_turnsAreShared(self) -> None:
-        """Busy connections take turns of limited time."""
+        """
+        When five connections have many pipelined requests, one reactor turn serves only some of them and ends within
+        two time slices. Later turns answer all requests.
+        """
         clock = self.clock
 
         def slow(request: Request) -> HTTPResponse:
@@ -291,7 +314,10 @@ class RefusalTests(Case):
     """Requests that are refused before they reach the application."""
 
     def test_malformed(self) -> None:
-        """400 with the reason; then the connection ends, in a way that leaves the client time to read it."""
+        """
+        A malformed request line gets status 400 with the reason. The server closes its writing side, ignores further
+        requests, and disconnects a few seconds later.
+        """
         protocol, transport = self.open()
         protocol.dataReceived(b"nonsense\r\n\r\n")
         self.assertEqual(
@@ -309,7 +335,10 @@ class RefusalTests(Case):
         self.assertTrue(transport.disconnecting)
 
     def test_texts(self) -> None:
-        """The others' texts."""
+        """
+        A missing C{Host}, an unsupported version or transfer encoding, and oversized headers each get their own status
+        and text.
+        """
         for data, status, text in [
             (b"GET / HTTP/1.1\r\n\r\n", 400, b"400 Bad Request: missing required Host header"),
             (b"GET / HTTP/3.0\r\n\r\n", 505, b"505 HTTP Version Not Supported: unsupported protocol version"),
@@ -322,7 +351,7 @@ class RefusalTests(Case):
             self.assertEqual(bodies(transport.value()), [text])
 
     def test_clientCloses(self) -> None:
-        """A client that has read the refusal and closes is not lingered for."""
+        """The server disconnects at once if the client closes its side after a malformed request."""
         protocol, transport = self.open()
         protocol.dataReceived(b"nonsense\r\n\r\n")
         protocol.readConnectionLost()
@@ -363,7 +392,10 @@ class RefusalTests(Case):
         self.assertEqual(refused, [(b"/put", 5, 4)])
 
     def test_applicationsOwnRefusal(self) -> None:
-        """Without the application's own words, an error's status and text are the answer; others are 500 and logged."""
+        """
+        If C{take_body} raises and the application has no C{refused} callback, a txconsul error is answered with its own
+        status and text. Any other error is logged and answered with a plain 500.
+        """
         for error, status, text in [
             (DiskFull(), 500, DiskFull.text.encode()),
             (OSError(), 500, b"Internal Server Error"),
@@ -403,7 +435,10 @@ class BodyTests(Case):
         self.assertTrue(transport.value().startswith(b"HTTP/1.1 413 "))
 
     def test_sink(self) -> None:
-        """A sink that waits stops the reading until it is ready."""
+        """
+        While the sink that receives a request's body is not ready, reading pauses. The rest of the body and the next
+        request follow when it is ready.
+        """
         sink = WaitingSink()
         protocol, transport = self.open(self.make_factory(take_body=lambda request: (BODY_BYTES_MAX_DEFAULT, sink)))
         protocol.dataReceived(put(4) + b"ab")

@@ -28,7 +28,7 @@ class DeadlinesTests(SynchronousTestCase):
         self.assertEqual(len(self.deadlines), 0)
 
     def test_again(self) -> None:
-        """Starting anew counts from then on."""
+        """Starting a deadline again postpones it, so that it does not expire at its original time."""
         self.deadlines.start("a", 0.0)
         self.deadlines.start("b", 1.0)
         self.deadlines.start("a", 2.0)

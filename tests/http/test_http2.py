@@ -94,6 +94,10 @@ class RequestTests(Case):
     """A stream is an ordinary request."""
 
     def test_anyOrder(self) -> None:
+        """
+        A later request is answered while an earlier one on the same connection still waits. Repeated cookie headers are
+        joined, and a C{HEAD} request gets no body.
+        """
         client = Client(self)
         first, second = client.ask("/wait"), client.ask("/b", ("cookie", "a=1"), ("cookie", "b=2"))
         self.assertEqual((client.response(second), client.headers[second][b"x"]), ((200, b"/b"), b"y"))
@@ -106,6 +110,10 @@ class RequestTests(Case):
         self.assertEqual([*self.factory.connections], [client.server])
 
     def test_resetAndCloseCancel(self) -> None:
+        """
+        Resetting a stream cancels only its request. Losing the connection cancels the others, and the factory forgets
+        it.
+        """
         client = Client(self)
         first, _ = client.ask("/wait1"), client.ask("/wait2")
         client.h2.reset_stream(first)
@@ -116,6 +124,10 @@ class RequestTests(Case):
         self.assertEqual((self.factory.connections, self.factory.http2_usage), ({}, {}))
 
     def test_bodies(self) -> None:
+        """
+        A body in two frames reaches the application whole, with or without C{content-length}. Only the request that
+        expects C{100-continue} gets that response.
+        """
         client = Client(self)
         for more in ([], [("content-length", "4")], [("expect", "100-continue")]):
             number = client.ask("/", *more, method="PUT", is_last=False)
@@ -125,6 +137,9 @@ class RequestTests(Case):
         self.assertEqual(client.continued, [number])
 
     def test_wrongLength(self) -> None:
+        """
+        A stream whose body is shorter or longer than its C{content-length} is reset and never reaches the application.
+        """
         client = Client(self)
         for body in (b"a", b"abGET / HTTP/1.1\r\nHost: a\r\n\r\n"):
             number = client.ask("/", ("content-length", "2"), method="PUT", is_last=False)
@@ -133,6 +148,10 @@ class RequestTests(Case):
         self.assertEqual(self.application.requests, [])
 
     def test_largeBodyIsRefused(self) -> None:
+        """
+        A request that announces too large a body gets status 413. If the client ends the body, the stream closes
+        normally; otherwise it is reset with C{NO_ERROR} two minutes later.
+        """
         client = Client(self)
         first, second = (client.ask("/", ("content-length", "999999"), is_last=False) for _ in range(2))
         client.send(first, b"a")  # curl ends its body when it sees the status
@@ -142,6 +161,10 @@ class RequestTests(Case):
         self.assertEqual((client.response(second)[0], client.resets), (413, {second: ErrorCode.NO_ERROR}))
 
     def test_slowSinkHoldsTheWindow(self) -> None:
+        """
+        While the sink of an upload is busy, the stream's flow-control window stays used up, and other requests are
+        served. The upload completes once the sink is ready.
+        """
         stored: Deferred[None] = Deferred()
         waits = [stored]
         sink: Any = type("Sink", (), {"write": lambda _, data: waits.pop() if waits else None})()
@@ -160,6 +183,10 @@ class RequestTests(Case):
         self.assertEqual(client.response(number), (200, b"/"))
 
     def test_malformedFields(self) -> None:
+        """
+        A request with an invalid header, method or path is reset or answered with 400, and never reaches the
+        application.
+        """
         client = Client(self)
         for field in [
             ("a", "b\r\nx-consul-token: c"),
@@ -176,6 +203,10 @@ class RequestTests(Case):
         self.assertEqual(self.application.requests, [])
 
     def test_sizesOfHTTP1(self) -> None:
+        """
+        An overlong path gets status 414, and too large or too many headers get 431. Requests just within the limits are
+        served, and the connection stays usable.
+        """
         self.factory = self.make_factory(header_bytes_max=70_000)
         client = Client(self)
         client.h2.encoder.encode = lambda fields: Encoder.encode(client.h2.encoder, fields, huffman=False)
@@ -191,6 +222,7 @@ class ResponseTests(Case):
     """Long responses follow the windows and the transport."""
 
     def test_noPieceWithoutWindow(self) -> None:
+        """No piece of a streamed response is produced while the client's window is zero; all are sent once it opens."""
         pieces = [bytes((number,)) * 50_000 for number in range(6)]
         self.application.pieces = iter(pieces)
         client = Client(self, window=0)
@@ -201,6 +233,9 @@ class ResponseTests(Case):
         self.assertEqual(client.response(number), (200, b"".join(pieces)))
 
     def test_fullTransport(self) -> None:
+        """
+        While the transport is full, requests are still read, but their responses are sent only when it has room again.
+        """
         client = Client(self)
         first = client.ask("/wait")
         client.server.pauseProducing()
@@ -212,7 +247,9 @@ class ResponseTests(Case):
         self.assertEqual((client.ended, client.transport.paused), ({first, second}, False))
 
     def test_piledFrames(self) -> None:
-        """A client that sends pings and does not read their responses is not read either."""
+        """
+        The server stops reading from a client whose unread ping responses pile up, and resumes when the client reads.
+        """
         self.patch(http2_connection, "PILED_BYTES_MAX", 100)
         client = Client(self)
         client.server.pauseProducing()
@@ -224,6 +261,7 @@ class ResponseTests(Case):
         self.assertEqual((client.transport.paused, client.ended), (False, {number}))
 
     def test_incompleteBodyIsReset(self) -> None:
+        """If a streamed body raises halfway, the stream is reset with C{INTERNAL_ERROR} instead of ending normally."""
         self.application.pieces = (b"%d" % (1 // number) for number in (1, 0))
         client = Client(self)
         number = client.ask("/stream")
@@ -231,6 +269,9 @@ class ResponseTests(Case):
         self.flushLoggedErrors(ZeroDivisionError)
 
     def test_unreadStreamIsReset(self) -> None:
+        """
+        A stream whose response the client does not accept for two minutes is reset, and the connection stays open.
+        """
         client = Client(self, window=0)
         number = client.ask("/")
         self.clock.advance(121)
@@ -247,20 +288,27 @@ class UnreadLogTests(Case):
         return [line["client"] for line in lines if "does not read" in line["log_format"]]
 
     def test_stream(self) -> None:
+        """The log names a client that does not read the response of an HTTP/2 stream."""
         Client(self, window=0).ask("/")
         self.assertEqual(self.logged_clients(), ["10.0.0.1:5"])
 
     def test_connection(self) -> None:
+        """The log names a client that does not read from its HTTP/2 connection."""
         client = Client(self)
         client.server.pauseProducing()
         client.exchange()
         self.assertEqual(self.logged_clients(), ["10.0.0.1:5"])
 
     def test_http1(self) -> None:
+        """The log names a client that does not read from its HTTP/1 connection."""
         self.open()[0].pauseProducing()
         self.assertEqual(self.logged_clients(), ["10.0.0.1:5"])
 
     def test_notAfterWholeResponse(self) -> None:
+        """
+        A client that got its whole response but never finishes its request is not logged as a client that does not
+        read.
+        """
         Client(self).ask("/", ("content-length", "999999"), is_last=False)
         self.assertEqual(self.logged_clients(), [])
 
@@ -269,6 +317,10 @@ class LimitTests(Case):
     """What a client can make the server hold or do."""
 
     def test_streams(self) -> None:
+        """
+        A stream above the limit of its connection is refused. A request above the limit of its client address gets 429
+        until one of that address ends; other addresses are served.
+        """
         self.patch(http2_connection, "STREAMS_MAX", 2)
         self.patch(http2_connection, "ADDRESS_STREAMS", 1)
         self.factory.connections_per_client_max = 3
@@ -284,7 +336,10 @@ class LimitTests(Case):
         self.assertEqual(second.status(second.ask("/")), 200)
 
     def test_memory(self) -> None:
-        """Past the limit of its address, a new request gets 429."""
+        """
+        While the requests of one client address hold more memory than the limit, a new one gets 429. Closing one of its
+        connections makes room again.
+        """
         self.patch(http2_memory, "HELD_BYTES_MAX", 5000)
         self.patch(http2_memory, "ADDRESS_BYTES", 1)
         first, second = Client(self, window=0), Client(self)
@@ -295,6 +350,10 @@ class LimitTests(Case):
         self.assertEqual(second.status(second.ask("/")), 200)
 
     def test_floods(self) -> None:
+        """
+        A flood of pings, settings, empty continuation frames or reset requests closes the connection with
+        C{ENHANCE_YOUR_CALM}.
+        """
         self.patch(http2_connection, "IDLE_FRAMES_MAX", 20)
         fields = encode_headers([(":method", "GET"), (":scheme", "https"), (":path", "/wait"), ("host", "a")])
         for flood in [
@@ -309,6 +368,7 @@ class LimitTests(Case):
             self.assertEqual(client.transport.taken()[-4:], ErrorCode.ENHANCE_YOUR_CALM.to_bytes(4))
 
     def test_steadyPingsAreNoFlood(self) -> None:
+        """A client that sends 15 pings a second, with a flood limit of 20 frames, is not told to disconnect."""
         self.patch(http2_connection, "IDLE_FRAMES_MAX", 20)
         client = Client(self)
         client.ask("/wait")
@@ -318,6 +378,9 @@ class LimitTests(Case):
         self.assertIsNone(client.going_away)
 
     def test_slowHead(self) -> None:
+        """
+        A connection is aborted if a request's headers are incomplete after 30 seconds, even though parts keep arriving.
+        """
         client = Client(self)
         client.exchange(frame(1, 0, 1, b"\x82"))
         self.clock.advance(29)
@@ -327,11 +390,15 @@ class LimitTests(Case):
         self.assertTrue(client.transport.aborted)
 
     def test_lateFirstRequest(self) -> None:
+        """A first request that arrives an hour after the connection was opened is served."""
         client = Client(self)
         self.clock.advance(3600)
         self.assertEqual(client.response(client.ask("/a")), (200, b"/a"))
 
     def test_idleBeforeFirstRequest(self) -> None:
+        """
+        A connection that never sends a request gets a GOAWAY frame after the idle limit of 10 seconds, and not before.
+        """
         limits = TimeLimits(read=math.inf, write=math.inf, idle=10, entrance=Metrics().entrances[entrances.HTTP])
         self.factory = self.make_factory(limits=limits)
         client = Client(self)
@@ -341,6 +408,7 @@ class LimitTests(Case):
             self.assertEqual(client.going_away, going_away)
 
     def test_handshakeNeedsSettings(self) -> None:
+        """A connection that sends the HTTP/2 preface but no SETTINGS frame is aborted within six seconds."""
         server, transport = HTTP2Connection(self.factory, "10.0.0.1:5", "10.0.0.1"), Transport()
         server.makeConnection(transport)
         server.dataReceived(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
@@ -349,6 +417,10 @@ class LimitTests(Case):
         self.assertTrue(transport.aborted)
 
     def test_timeLimits(self) -> None:
+        """
+        An unanswered request is reset after the write limit. The connection is closed only after the idle limit has
+        passed as well.
+        """
         limits = TimeLimits(read=math.inf, write=20, idle=10, entrance=Metrics().entrances[entrances.HTTP])
         self.factory = self.make_factory(limits=limits)
         client = Client(self)
@@ -361,6 +433,9 @@ class LimitTests(Case):
         self.assertEqual((client.going_away, client.transport.disconnecting), ((0, number), True))
 
     def test_stop(self) -> None:
+        """
+        When the server stops, it sends a GOAWAY frame at once and closes the connection after the pending response.
+        """
         client = Client(self)
         number = client.ask("/wait")
         self.factory.stop(5)
@@ -385,6 +460,7 @@ class DecoderTests(Case):
             return done.value, pauses
 
     def test_longValueTakesSteps(self) -> None:
+        """A long header value is decoded correctly, with at least one pause for each 1,024 bytes."""
         fields = [(b"a", bytes(range(256)) * 20), (b"b", b"")]
         data = Encoder().encode(fields)
         decoded, pauses = self.decode(HeaderDecoder(1 << 20), data)
@@ -392,10 +468,14 @@ class DecoderTests(Case):
         self.assertGreaterEqual(pauses, len(data) // 1024)
 
     def test_tableSurvivesLargeBlock(self) -> None:
+        """
+        A header block above the size limit is dropped, but a later block that refers to one of its headers is decoded.
+        """
         encoder, decoder = Encoder(), HeaderDecoder(100)
         self.assertIsNone(self.decode(decoder, encoder.encode([(b"a", b"b" * 60)] * 2 + [(b"c", b"d")]))[0])
         self.assertEqual(self.decode(decoder, encoder.encode([(b"c", b"d")]))[0], [(b"c", b"d")])
 
     def test_malformed(self) -> None:
+        """The decoder raises C{PeerMisbehaved} for each malformed header block."""
         for data in (b"\x80", b"\xff\x7f", b"\xff" * 9, b"\0\5a", b"\x82\x20", b"\x3f\xff\x7f", b"\1\x81\xff", b"\1"):
             self.assertRaises(PeerMisbehaved, self.decode, HeaderDecoder(100), data)

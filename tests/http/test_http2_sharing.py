@@ -126,7 +126,10 @@ class SharingTests(Case):
             self.assertEqual((len(self.values), self.factory.http2_usage), (0, {}))
 
     def test_sharedBody(self):
-        """A body that all watches share counts once, so none of them is made again."""
+        """
+        When 50 waiting requests get the same large body object, all are answered, and the application is called only
+        once for each.
+        """
         link, body = Link(self, 1 << 20), bytes(LIMIT // 20)
         streams = [link.ask("/watch") for _ in range(50)]
         for watch in self.watches:
@@ -135,7 +138,9 @@ class SharingTests(Case):
         self.assertEqual(self.calls, 50)
 
     def test_writeIsNotRepeated(self):
-        """Only a C{GET} is made again."""
+        """
+        The application is called only once for a C{PUT}, even while an unread response holds most of the memory limit.
+        """
         link = Link(self, 1 << 20)
         link.ask(f"/{LIMIT * 3 // 4}", speed=0)
         self.run_until_ended(link, [link.ask("/100000", method="PUT")], 20)
@@ -151,7 +156,10 @@ class SharingTests(Case):
         self.assertGreater(link.sizes[huge], 0)
 
     def test_suspendedNeighbour(self):
-        """A program that reads nothing leaves room for another one at its address."""
+        """
+        A connection that leaves 100 large responses unread does not keep another one of the same address from being
+        served.
+        """
         suspended, other = Link(self, 0), Link(self, 1 << 20)
         for _ in range(100):
             suspended.ask("/400000")
@@ -163,7 +171,9 @@ class SharingTests(Case):
         self.run_until_ended(link, [link.ask("/40000") for _ in range(40)], 200, seconds=10)
 
     def test_slowReader(self):
-        """Only a stream that is read more slowly than the stated rate is reset."""
+        """
+        Of two slowly read streams, the one at speed 500 is reset, and the one at speed 2000 gets its whole response.
+        """
         link = Link(self, 1 << 20)
         too_slow, slow = link.ask("/200000", speed=500), link.ask("/200000", speed=2000)
         self.run_until_ended(link, [slow], 200, seconds=10)

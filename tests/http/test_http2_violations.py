@@ -129,13 +129,16 @@ class ViolationTests(Case):
         return HTTP2Connection(self.factory, "10.0.0.1:5", "10.0.0.1")
 
     def test_framesAtHTTP(self):
+        """The HTTP server reacts to each protocol violation in C{FRAMES} as that table expects."""
         self.check(FRAMES, self.http)
 
     def test_framesAtGRPC(self):
+        """The gRPC server reacts to each protocol violation in C{FRAMES} as that table expects."""
         server = GRPCServer(self.clock, {}, ThrottledLog(self.clock), {"/wait": _Silent})
         self.check(FRAMES, lambda: server.protocol(IPv4Address("TCP", "10.0.0.1", 5)))
 
     def test_requests(self):
+        """The HTTP server reacts to each invalid request in C{REQUESTS} as that table expects."""
         self.check(REQUESTS, self.http)
 
     def test_withoutAuthority(self):

@@ -31,7 +31,7 @@ class FactoryTests(Case):
         verifyObject(IProtocolFactory, self.factory)
 
     def test_clients(self) -> None:
-        """Clients are named as Go names them."""
+        """A request's C{client} is "host:port", with brackets for IPv6, or "unix" for a Unix socket."""
         for address, client in [
             (IPv4Address("TCP", "1.2.3.4", 5), "1.2.3.4:5"),
             (IPv6Address("TCP", "::1", 5), "[::1]:5"),
@@ -59,7 +59,11 @@ class FactoryTests(Case):
         self.assertIn(again, factory.connections)
 
     def test_closedFirst(self) -> None:
-        """At the limit, each new connection ends the oldest that its client has closed, and none of another client."""
+        """
+        At a client's connection limit, a new connection replaces the one that this client half-closed first.
+        Connections of other clients and those with a queued request are kept; if none can be replaced, the new one is
+        refused.
+        """
         factory = self.make_factory(connections_per_client_max=4)
         watches = [self.open(factory, host) for host in ["10.0.0.2"] + ["10.0.0.1"] * 4]
         for number, (connection, _) in enumerate(watches):
@@ -97,7 +101,7 @@ class FactoryTests(Case):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_stopInTime(self) -> None:
-        """Connections that take longer are closed."""
+        """C{stop} aborts a connection that is still busy when the time limit ends, and then succeeds."""
         busy, transport = self.open()
         busy.dataReceived(get(b"/wait"))
         stopped = self.factory.stop(10.0)
@@ -131,7 +135,10 @@ class FuzzTests(Case):
 
     @given(st.lists(_MATERIAL, max_size=8), st.binary(max_size=8), st.integers(1, 60))
     def test_anything(self, parts: list[bytes], noise: bytes, size: int) -> None:
-        """The connection never raises, and a bystander's request is answered at the end."""
+        """
+        For arbitrary input, a connection raises nothing and refuses at most one request, and another connection is
+        still served.
+        """
         self.setUp()
         _, bystander = other = self.open()
         protocol, transport = self.open()

@@ -31,15 +31,18 @@ class KernelBufferTests(Case):
             return ours.getsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT)
 
     def test_plain(self) -> None:
+        """An HTTP connection limits the unsent bytes in its socket's kernel buffer to C{SEND_BYTES_MAX}."""
         self.assertEqual(self.limit_of(HTTPConnection(self.factory, "", "")), SEND_BYTES_MAX)
 
     def test_twistedTransport(self) -> None:
+        """On Twisted's own TCP transport, an HTTP connection sets C{TCP_NOTSENT_LOWAT} to C{SEND_BYTES_MAX}."""
         protocol = HTTPConnection(self.factory, "", "")
         with socket.socket() as ours:
             protocol.makeConnection(_TCPConnection(ours, protocol, ("127.0.0.1", 1), None, 0, MemoryReactor()))
             self.assertEqual(ours.getsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT), SEND_BYTES_MAX)
 
     def test_tls(self) -> None:
+        """An HTTP connection over TLS limits the unsent bytes in its socket's kernel buffer to C{SEND_BYTES_MAX}."""
         options = server_options(identity(SERVER), verify_incoming=False)
         tls = TLSTransport(options, HTTPConnection(self.factory, "", ""), is_client=False)
         self.assertEqual(self.limit_of(tls), SEND_BYTES_MAX)

@@ -37,7 +37,10 @@ class ReadingTests(SynchronousTestCase):
     """RFC 9112, as far as Go's server follows it, and stricter where two programs could read differently."""
 
     def test_read(self) -> None:
-        """Requests are read, the same from the bytes whole, one by one, and cut at every place."""
+        """
+        Each valid request is parsed to the same result whether it arrives whole, byte by byte, or split at any
+        position.
+        """
         for name, (data, wanted) in READ.items():
             whole = events([data])
             self.assertEqual([(e[0], e[1], e[3]) for e in whole[:-1]], wanted, name)
@@ -68,7 +71,7 @@ class ReadingTests(SynchronousTestCase):
             self.assertEqual(events(one_by_one(data)), [400], name)
 
     def test_headers(self) -> None:
-        """Names are lower-case, values are stripped, and the first of several counts."""
+        """Header names are lower-cased and values are stripped. Of a repeated header, the first value is kept."""
         (request, _) = events([get(b"X-Consul-Token: \t secret \t", b"x-consul-token: other", b"Empty:")])
         self.assertEqual(request[2], {b"host": b"a", b"x-consul-token": b"secret", b"empty": b""})
 
@@ -91,7 +94,10 @@ class ReadingTests(SynchronousTestCase):
             self.assertIs(events([b"GET / HTTP/1.0\r\n" + lines + b"\r\n"])[0][5], stays, lines)
 
     def test_cachedBlocks(self) -> None:
-        """The same header lines mean the same again, and the memory for them is bounded."""
+        """
+        Header blocks are parsed correctly while their cache evicts entries to stay within its budget. An oversized
+        block is not cached.
+        """
         shared = Rules(0, rules().take_body, Budget(int(30_000 / parser.CACHED_BLOCKS_SHARE)))
         events([get(b"X: " + b"a" * parser.CACHED_BLOCK_BYTES_MAX)], shared)
         self.assertEqual(len(shared.blocks), 0)
@@ -147,7 +153,7 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(events(one_by_one(over), rules(1000)), [431])
 
     def test_endlessHead(self) -> None:
-        """A head without end is refused at the limit: of one long line, and of many."""
+        """A request head that never ends, as one long line or as many lines, is refused with 431."""
         for line in (b"a" * 1000, b"X: y\r\n" * 100):
             reader = RequestReader("c", rules(1))
             reader.receive(b"GET / HTTP/1.1\r\n" if line[0:1] == b"X" else b"GET /")
@@ -183,7 +189,7 @@ class LimitTests(SynchronousTestCase):
         )
 
     def test_largestBody(self) -> None:
-        """The shared budget has room for the largest allowed body."""
+        """A body within the application's limit is read completely, even if it is larger than C{HELD_BYTES_MAX}."""
         self.patch(parser, "HELD_BYTES_MAX", 1000)
         reader = RequestReader("c", rules(limit=100_000))
         reader.receive(put(b"Content-Length: 90000", b""))
@@ -194,7 +200,10 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(len(found.body), 90_000)
 
     def test_heldBytes(self) -> None:
-        """All unfinished requests share a budget. Over it, requests above an equal share are refused when they grow."""
+        """
+        When unfinished requests together exceed C{HELD_BYTES_MAX}, some large ones are refused with 503, while a small
+        one may still grow. Abandoning them releases all their bytes.
+        """
         self.patch(parser, "HELD_BYTES_MAX", 10_000)
         shared = rules(limit=10_000)
         for start in (b"GET / HTTP/1.1\r\nHost: a\r\nX: ", put(b"Content-Length: 10000", b"")):
@@ -219,7 +228,9 @@ class LimitTests(SynchronousTestCase):
             self.assertEqual((shared.held, shared.unfinished), (0, 0))
 
     def test_finishedAreNotCounted(self) -> None:
-        """Complete requests, and bodies that a sink stores, do not count."""
+        """
+        Complete requests, and bodies that go to a sink, take nothing from the memory budget for unfinished requests.
+        """
         shared = rules(limit=1000)
         reader = RequestReader("c", shared)
         for data in (
@@ -236,7 +247,10 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual((shared.held, shared.unfinished), (0, 0))
 
     def test_tinyChunks(self) -> None:
-        """Many tiny chunks are read, but not a body of nothing else."""
+        """
+        A body of 4,000 one-byte chunks is read, but one of 5,000 is refused with 400. A body of 10,000 chunks of 64
+        bytes is read.
+        """
         few = put(b"Transfer-Encoding: chunked", b"1\r\na\r\n" * 4000 + b"0\r\n\r\n")
         self.assertEqual(len(events([few], rules(limit=10_000))[0][3]), 4000)
         many = put(b"Transfer-Encoding: chunked", b"1\r\na\r\n" * 5000)
@@ -368,7 +382,7 @@ class OrderTests(SynchronousTestCase):
     """Of several errors, the same one is reported, whatever the pieces are."""
 
     def test_bareLineFeedFirst(self) -> None:
-        """A bare line feed after an unsupported transfer coding."""
+        """A request with both an unsupported transfer coding and a bare line feed gets 400, whole or byte by byte."""
         data = put(b"Transfer-Encoding: hunked\r\nTransfer-Encoding: chunk\n", b"")
         self.assertEqual(events([data]), [400])
         self.assertEqual(events(one_by_one(data)), [400])
@@ -379,7 +393,7 @@ class FuzzTests(SynchronousTestCase):
 
     @given(st.binary(max_size=200), st.lists(st.integers(0, 300), max_size=5))
     def test_noise(self, data: bytes, places: list[int]) -> None:
-        """Random bytes."""
+        """Random bytes are parsed to the same result whether they arrive whole or in pieces."""
         self.assertEqual(events(cut(data, places)), events([data]))
 
     @settings(max_examples=tries(100))
@@ -388,7 +402,10 @@ class FuzzTests(SynchronousTestCase):
         st.lists(st.integers(0, 1000), max_size=6),
     )
     def test_mutated(self, parts: list[tuple[bytes, Any]], places: list[int]) -> None:
-        """Requests with some bytes changed, lost or added."""
+        """
+        Requests with changed, lost or added bytes are parsed to the same result whole, in pieces, and with filled
+        caches.
+        """
         data = b"".join(mutate(base, changes) for base, changes in parts)
         whole = events([data])
         self.assertEqual(events(cut(data, places)), whole)
@@ -398,7 +415,7 @@ class FuzzTests(SynchronousTestCase):
 
     @given(st.lists(st.binary(max_size=30), max_size=5), st.lists(st.integers(0, 300), max_size=5), _MUTATIONS)
     def test_chunksAsLlhttpReadsThem(self, chunks: list[bytes], places: list[int], changes: Any) -> None:
-        """A chunked body that is read, is read as llhttp reads it."""
+        """If both our parser and llhttp accept a mutated chunked body, they decode the same bytes."""
         body = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks if chunk) + b"0\r\n\r\n"
         data = put(b"Transfer-Encoding: chunked", mutate(body, changes))
         found = events(cut(data, places), rules(limit=1000))

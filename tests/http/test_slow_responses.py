@@ -20,7 +20,8 @@ class SecureTransport(Transport):
 class SlowResponseTests(Case):
     def test_firstRequest(self):
         """
-        A first request may wait or stream for long: with TLS or not, as the last one or not, and in whichever pieces.
+        The first request of a connection gets its response even if that takes 400 seconds. The test covers TLS and
+        plain connections, keep-alive and close, and requests that arrive in two pieces.
         """
         endings = ((b"1.1", b"keep-alive"), (b"1.1", b"close"), (b"1.0", b"close"))
         wrong = []

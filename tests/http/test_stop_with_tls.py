@@ -63,7 +63,10 @@ class StopTests(SynchronousTestCase):
         self.clock.advance(0)
 
     def test_idle(self):
-        """The stop ends at the first check, and the client can still read all, up to the end of TLS."""
+        """
+        With an idle TLS connection, C{stop} succeeds after C{STOP_CHECK_SECONDS}, and the client reads to a clean end
+        of TLS.
+        """
         for protocol in "http/1.1", "h2":
             self.connect(protocol)
             acknowledge_now(self.client)  # as it has done long ago if it is idle

@@ -39,18 +39,20 @@ class StreamTests(Case):
         self.assertFalse(transport.disconnecting)
 
     def test_knownLength(self) -> None:
-        """A body of known length is not."""
+        """A streamed body of known length is sent with C{Content-Length} and without chunks."""
         _, transport = self.stream(iter([b"ab", b"c"]), 3)
         self.assertTrue(transport.value().endswith(b"Content-Length: 3\r\n\r\nabc"))
 
     def test_http10(self) -> None:
-        """For HTTP/1.0 the end of the connection is that of the body."""
+        """
+        An HTTP/1.0 client gets a body of unknown length without chunks, and the connection is closed to mark its end.
+        """
         _, transport = self.stream(iter([b"ab"]), request=get(b"/stream", b"Connection: keep-alive", version=b"1.0"))
         self.assertTrue(transport.value().endswith(b"Connection: close\r\n\r\nab"), transport.value())
         self.assertTrue(transport.disconnecting)
 
     def test_head(self) -> None:
-        """HEAD releases the pieces unread."""
+        """For a C{HEAD} request, the body's iterator is closed without being read, and only the headers are sent."""
         pieces = Pieces([b"a"])
         _, transport = self.stream(pieces, 1, get(b"/stream", method=b"HEAD"))
         self.assertTrue(transport.value().endswith(b"Content-Length: 1\r\n\r\n"))
@@ -82,7 +84,7 @@ class StreamTests(Case):
         self.assertEqual(bodies(transport.value()), [b"a" * 2_000_000])
 
     def test_largeBody(self) -> None:
-        """A large body is sent in slices, too, and one after it is unharmed."""
+        """Three pipelined responses of 1 MiB are written over several reactor turns, and all arrive intact."""
         body = bytes(range(256)) * 4096
         factory = HTTPFactory(lambda request: HTTPResponse(200, b"", body), self.clock)
         protocol, transport = self.open(factory)
@@ -122,7 +124,7 @@ class StreamTests(Case):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 2)
 
     def test_takesTooLong(self) -> None:
-        """An answer that takes too long is aborted, with a log line and without a traceback."""
+        """If a streamed body raises C{TakesTooLong}, the connection is aborted."""
 
         def pieces() -> Iterator[bytes]:
             yield b"a"
@@ -132,7 +134,10 @@ class StreamTests(Case):
         self.assertTrue(transport.aborted)
 
     def test_slowPieces(self) -> None:
-        """However little is made of much work, others have their turn after two milliseconds of it."""
+        """
+        A body whose empty pieces take a millisecond each yields to the reactor before the fifth piece, and continues
+        later.
+        """
         made: list[int] = []
 
         def pieces() -> Iterator[bytes]:
@@ -225,7 +230,10 @@ class EndingTests(Case):
         self.assertEqual(self.application.cancelled, [b"/wait"])
 
     def test_halfClosedBehindFullQueue(self) -> None:
-        """The closed side is noticed also with a full queue, and earlier requests are answered."""
+        """
+        A client that closes its sending side with more than C{PIPELINED_MAX} pending requests gets all responses if
+        they come soon. Otherwise it is aborted after C{HALF_CLOSED_SECONDS_MAX}.
+        """
         protocol, transport = self.open()
         count = limits.PIPELINED_MAX + 5
         protocol.dataReceived(b"".join(get(b"/wait%d" % i) for i in range(count)) + b"GET")
@@ -242,7 +250,10 @@ class EndingTests(Case):
         self.assertTrue(transport.aborted)
 
     def test_halfClosedBeforeItsTurn(self) -> None:
-        """Requests that wait for the connection's turn are answered, too."""
+        """
+        A client that closes its sending side after more requests than one reactor turn serves gets all responses before
+        the server disconnects.
+        """
         protocol, transport = self.open()
         protocol.dataReceived(get() * (limits.TURN_REQUESTS_MAX + 3))
         protocol.readConnectionLost()
@@ -252,7 +263,7 @@ class EndingTests(Case):
         self.assertTrue(transport.disconnecting)
 
     def test_halfClosedInRequest(self) -> None:
-        """An incomplete request is dropped."""
+        """The server disconnects if the client closes its sending side in the middle of a request."""
         for data in (b"GET / HT", put(3) + b"a"):
             protocol, transport = self.open()
             protocol.dataReceived(data)
@@ -260,7 +271,7 @@ class EndingTests(Case):
             self.assertTrue(transport.disconnecting)
 
     def test_halfClosedIdle(self) -> None:
-        """An idle client that stops sending is done with."""
+        """The server disconnects if a client without pending requests closes its sending side."""
         protocol, transport = self.open()
         protocol.dataReceived(get())
         protocol.readConnectionLost()
@@ -274,7 +285,7 @@ class EndingTests(Case):
         self.assertFalse(transport.disconnecting or transport.aborted)
 
     def test_slowHead(self) -> None:
-        """A head has its time from its first byte on; bytes that trickle in do not prolong it."""
+        """A request head that trickles in for longer than C{HEAD_SECONDS_MAX} gets status 408."""
         protocol, transport = self.open()
         protocol.dataReceived(get())
         transport.clear()
@@ -296,7 +307,7 @@ class EndingTests(Case):
         self.assertEqual(bodies(transport.value()), [b"/wait"])
 
     def test_slowBody(self) -> None:
-        """A body may take long, but must not stop."""
+        """A body may trickle in for ten minutes, but a pause longer than C{BODY_PAUSE_SECONDS_MAX} gets status 408."""
         protocol, transport = self.open()
         protocol.dataReceived(put(100))
         for _ in range(20):

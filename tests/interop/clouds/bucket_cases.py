@@ -73,7 +73,10 @@ class BucketTests(TestCase):
         return [found["Key"] for found in self.s3.list_objects_v2(Bucket="backups").get("Contents", ())]
 
     def test_objects(self) -> None:
-        """An object is written, read, renamed and deleted. Others are not seen."""
+        """
+        An object is written, read, renamed and deleted. Objects that are not directly under the prefix are neither
+        listed nor deleted.
+        """
         self.s3.put_object(Bucket="backups", Key="other", Body=b"")
         self.s3.put_object(Bucket="backups", Key="consul-snapshot/below/it", Body=b"")
         bucket = self.bucket()
@@ -148,7 +151,10 @@ class BucketTests(TestCase):
             self.assertEqual(bucket.sizes(), {})
 
     async def test_server(self) -> None:
-        """A server's archive is proved, and the command line restores it. No answer has the secret."""
+        """
+        A server stores a verified snapshot in the bucket, and C{snapshot restore} restores it. The agent's
+        configuration and metrics routes do not show the bucket's credentials.
+        """
         server = await TestServer(
             reactor, {"snapshot_agent": {"backup_destinations": {"aws_storage": [self.keys()]}}}
         ).start()

@@ -110,7 +110,9 @@ class AwsTests(CloudCase):
         self.ec2.stop_instances(InstanceIds=[self.instances[2]["InstanceId"]])
 
     async def test_instances(self) -> None:
-        """The running instances with the tag, by their private or public addresses."""
+        """
+        The lookup returns the private addresses of the running instances with the tag, or their public ones on request.
+        """
         entry = f"{self.entry} {self.keys} tag_value=server"
         private = [one["PrivateIpAddress"] for one in self.instances]
         self.assertEqual(sorted(await self.find(entry)), sorted(private[:2]))
@@ -227,7 +229,10 @@ class EcsTests(CloudCase):
     """C{service=ecs}."""
 
     async def test_tasks(self) -> None:
-        """The running tasks of a cluster with the tag; more than are described at once."""
+        """
+        The lookup returns the addresses of the ECS tasks with the tag, and has 150 tasks described in batches of at
+        most 100.
+        """
         from txconsul.agent.joining import aws
 
         described: list[list[str]] = []
@@ -355,7 +360,7 @@ class KubernetesTests(CloudCase):
             )
 
     async def test_pods(self) -> None:
-        """The addresses of ready pods; the selectors and the token are sent."""
+        """The lookup returns the addresses of ready pods, and sends the namespace, the label selector and the token."""
         entry = f'provider=k8s kubeconfig={self.path} namespace=consul label_selector="app=consul,component=server"'
         self.assertEqual(await self.find(entry), ["10.0.0.1"])
         path, query, token = self.asked[0]
@@ -396,7 +401,10 @@ class KubernetesTests(CloudCase):
         self.assertEqual(await self.find(entry), ["10.0.0.1"])
 
     async def test_ports(self) -> None:
-        """An annotation names a port, or has its number; C{host_network} selects those of the host."""
+        """
+        A pod's annotation selects its port by name or number. With C{host_network=true}, the host's address and port
+        are used.
+        """
         self.pods = [pod("10.0.0.1", port="serf"), pod("fd00::1", port="7"), pod("10.0.0.2", port="unknown")]
         entry = f"provider=k8s kubeconfig={self.path} namespace=consul"
         self.assertEqual(await self.find(entry), ["10.0.0.1:8301", "[fd00::1]:7"])

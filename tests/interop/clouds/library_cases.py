@@ -202,7 +202,7 @@ class BusyTests(LibraryCase):
         self.assertEqual(await self.find(self.k8s({})), ["10.0.0.1"])
 
     async def test_tooLate(self) -> None:
-        """A pause that is longer than the request's time is an error at once."""
+        """The lookup fails with status 429 instead of waiting if the server asks for a retry after an hour."""
         self.start()
         self.refusals = [(429, "3600", "")]
         self.assertIn("429 Too Many Requests", await self.why(self.k8s({})))

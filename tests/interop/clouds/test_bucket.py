@@ -13,11 +13,11 @@ class IsolatedTests(SynchronousTestCase):
     """They pass where no other machine can be reached."""
 
     def test_mock(self) -> None:
-        """With moto's server."""
+        """The tests of C{bucket_cases} pass against moto, a mock of S3."""
         run_isolated(self, "tests.interop.clouds.bucket_cases", "botocore", "moto")
 
     def test_minio(self) -> None:
-        """With MinIO."""
+        """The tests of C{minio_cases} pass against a MinIO server."""
         if shutil.which("minio") is None:
             raise SkipTest("minio is not installed: script/conda-packages")
         run_isolated(self, "tests.interop.clouds.minio_cases", "botocore")

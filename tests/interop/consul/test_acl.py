@@ -57,7 +57,10 @@ class ConsulACLTests(ConsulServerTestCase):
         return json.loads(await self.http(method, f"/v1/acl/{path}", json.dumps(body).encode() if body else None))
 
     async def test_written(self) -> None:
-        """ACL objects of every kind that are written, changed and deleted there are the same in our state."""
+        """
+        ACL objects of every kind that are written, changed and deleted under a Consul leader are the same at our
+        servers.
+        """
         ours = await self.start_ours()
         leader = await self.leader(ours)
         await self.start_real(bootstrap_expect=3, acl={"enabled": True, "default_policy": "deny"})
@@ -173,7 +176,7 @@ class ConsulDecisionsTests(ConsulServerTestCase):
             return refusal.read().decode()
 
     async def test_rules(self) -> None:
-        """Any text is accepted by both, or refused with the same message."""
+        """Consul and C{read_rules} both accept a generated policy text, or both refuse it with the same message."""
         await self.start()
         numbers = count()
 

@@ -119,7 +119,9 @@ class AgentTests(ProcessTestCase):
         self.assertEqual(change("/v1/catalog/deregister", {"Node": "other"}), ["theirs"])
 
     def test_serverThatComesBack(self) -> None:
-        """After the server was killed and restarted, the agent works again."""
+        """
+        A read through Consul's client agent fails while our server is down, and succeeds after the server's restart.
+        """
         self.put("kept", "1")
         self.server.kill()
         self.assertEqual(self.get("/v1/kv/kept").status, 500)

@@ -199,7 +199,10 @@ class ClientAgentTests(ProcessTestCase):
         return json.loads(data) if data.strip() else None
 
     def test_everything(self) -> None:
-        """Clients of this agent can read and change all data of our server."""
+        """
+        The HTTP API of Consul's client agent works with our server for keys, the catalog, health, sessions,
+        transactions, prepared queries, operator and UI routes, and events.
+        """
         asked = self.asked
         self.assertTrue(asked("PUT", "kv/a", b"1"))
         self.assertEqual(asked("GET", "kv/a")[0]["Value"], "MQ==")
@@ -248,7 +251,7 @@ class ClientAgentTests(ProcessTestCase):
         self.assertEqual(asked("PUT", "event/fire/deploy", b"x")["Name"], "deploy")
 
     def test_waits(self) -> None:
-        """A blocking query at its agent is answered after a write at the server."""
+        """A blocking query at Consul's client agent is answered after a write at our server."""
         self.asked("PUT", "kv/a", b"1")
         index = self.asked("GET", "kv/a")[0]["ModifyIndex"]
         connection = http.client.HTTPConnection(self.address, 8500, timeout=DEADLINE_SECONDS)

@@ -28,7 +28,10 @@ class SecondaryConsulTests(BesideConsul):
         return self.ask, self.ask_them
 
     def test_leaves(self) -> None:
-        """A service's certificate leads to the primary's root, also when that is another one."""
+        """
+        A service certificate from the secondary datacenter chains to the primary's active root, also after that root is
+        replaced.
+        """
         primary, secondary = self.sides()
 
         def roots(ask: Callable[..., Answer]) -> Any:

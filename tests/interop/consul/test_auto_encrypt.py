@@ -124,17 +124,17 @@ class AutoEncryptTests(Agents):
         self.assertIn(f"URI:spiffe://{roots['TrustDomain']}/agent/client/dc/dc1/id/client", shown.stdout)
 
     def test_ours(self) -> None:
-        """Our client at our server."""
+        """Auto-encrypt works between our client agent and our server."""
         self.start(AGENT, AGENT)
         self.check()
 
     def test_theirClient(self) -> None:
-        """Consul's client at our server."""
+        """Auto-encrypt works between Consul's client agent and our server."""
         self.start(AGENT, (consul(), "agent"))
         self.check()
 
     def test_theirServer(self) -> None:
-        """Our client at Consul's server."""
+        """Auto-encrypt works between our client agent and Consul's server."""
         self.start((consul(), "agent"), AGENT)
         self.check()
 
@@ -161,7 +161,10 @@ class TakingOverTests(Agents):
         return bool(self.asked(name, "GET", "connect/ca/roots"))
 
     def test_theirs(self) -> None:
-        """Our server signs with the key of Consul's: here, the root that follows."""
+        """
+        After our server takes over from Consul's, it cross-signs a new CA root with the key of the root that Consul
+        created.
+        """
         roots = self.take_over((consul(), "agent"), AGENT)
         config = {"Provider": "consul", "Config": {"PrivateKeyBits": 384}}
         self.fetched("client", "PUT", "connect/ca/configuration", json.dumps(config))
@@ -170,7 +173,9 @@ class TakingOverTests(Agents):
         self.verify(crossed, roots, "any")
 
     def test_ours(self) -> None:
-        """Consul's server signs with the key of ours."""
+        """
+        After Consul's server takes over from ours, its service certificates verify against the roots that ours created.
+        """
         roots = self.take_over(AGENT, (consul(), "agent"))
         self.comes(lambda: bool(self.asked("client", "GET", "agent/connect/ca/leaf/web")), True)
         self.verify(self.asked("client", "GET", "agent/connect/ca/leaf/web")["CertPEM"], roots)

@@ -63,8 +63,8 @@ class DoctorTests(ProcessTestCase):
 
     def test_theirs(self) -> None:
         """
-        Consul's servers are healthy, and what they do not report is said once. They log no error about the question.
-        Two that are killed are the only finding.
+        For three Consul servers, the doctor exits with 0 and says once what it cannot examine, without causing errors
+        in their logs. After two are killed, the lost quorum is its only finding.
         """
         self.start_three(self.consul, self.consul, self.consul)
         text = self.finds("Examined: ", 0)
@@ -78,7 +78,10 @@ class DoctorTests(ProcessTestCase):
         self.assertNotIn("2. ", text)
 
     def test_mixed(self) -> None:
-        """Two servers of Consul and one of ours."""
+        """
+        With two Consul servers and one of ours, the doctor exits with 0. A killed Consul server is then its only
+        finding.
+        """
         if self.minor_version < 21:
             raise SkipTest("needs Consul 1.21")
         self.start_three(self.consul, AGENT, self.consul)
