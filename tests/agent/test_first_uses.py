@@ -33,7 +33,7 @@ class FirstUseTests(TestCase):
         self.addCleanup(lambda: self.assertTrue(self.has_failed))
 
     async def test_diskThread(self):
-        """The tasks wait, and keep their order."""
+        """If the disk thread fails to start once, its tasks still run later, in their order."""
         self.patch(disk_thread, "RETRY_SECONDS", 0)
         self.fail_once(Thread, "start", NO_THREAD)
         thread, done = disk_thread.DiskThread(reactor, "test"), []
@@ -43,7 +43,7 @@ class FirstUseTests(TestCase):
         self.assertEqual(done, [0, 1, 2])
 
     def test_unixSender(self):
-        """The messages that wait for a slow receiver arrive."""
+        """If the sender's thread fails to start once, the messages that wait for a slow receiver still arrive."""
         self.fail_once(Thread, "start", NO_THREAD)
         with tempfile.TemporaryDirectory() as folder, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
             receiver.bind(f"{folder}/socket")
@@ -57,7 +57,10 @@ class FirstUseTests(TestCase):
                 self.assertEqual(message, b"early")
 
     def test_streaming(self):
-        """Blocking queries serve meanwhile."""
+        """
+        If importing the streaming code fails once, a blocking query serves that request, and a later request is
+        streamed.
+        """
         self.fail_once(health_streams, "import_module", NO_FILE)
         with MemoryCluster(1, 1) as cluster:
             for backend in ("blocking-query", "streaming"):
@@ -67,7 +70,7 @@ class FirstUseTests(TestCase):
         self.assertEqual(len(self.flushLoggedErrors(OSError)), 1)
 
     def test_envoyAPI(self):
-        """The error goes to the query, which is repeated."""
+        """If importing Envoy's API fails once, the caller gets the error, and the next call loads the API."""
         envoy_api.load_envoy_api.cache_clear()
         self.addCleanup(envoy_api.load_envoy_api.cache_clear)
         self.patch(metadata, "files", lambda name: [PurePath("envoy/v3/a_pb2.py")])

@@ -22,22 +22,26 @@ class ScheduleTests(SynchronousTestCase):
         self.clock.pump([60] * minutes)
 
     def test_littleGrowth(self):
-        """An agent that has grown by a quarter or less is never paused."""
+        """An agent whose memory has grown by a quarter or less makes no full garbage collection."""
         self.keep((125, 125), 300)
         self.assertEqual(self.minutes, [])
 
     def test_eitherSize(self):
-        """More blocks cause a collection within a minute, and so do more resident bytes."""
+        """
+        Growth of more than a quarter, in allocated blocks or in resident bytes, causes a full collection within a
+        minute.
+        """
         for sizes in ((100, 100), (126, 100), (126, 126)):
             self.keep(sizes, 100)
         self.assertEqual(self.minutes, [101, 201])
 
     def test_onceAnHour(self):
+        """An agent whose memory doubles every minute makes only one full collection an hour."""
         for minute in range(200):
             self.keep((100 * 2**minute, 100), 1)
         self.assertEqual(self.minutes, [60, 120, 180])
 
     def test_fullCaches(self):
-        """Memory that is in use causes only one collection."""
+        """Memory that has grown and stays the same after a full collection causes no further collection."""
         self.keep((300, 300), 300)
         self.assertEqual(self.minutes, [60])

@@ -41,7 +41,10 @@ class FreezerTests(SynchronousTestCase):
         self.frozen += 1
 
     def test_growing(self) -> None:
-        """By the rows that are written, and by what the collector sees; not while memory stays the same."""
+        """
+        Objects are frozen once memory has grown by C{BLOCKS}, when C{ROWS} rows have been written or a collection of an
+        older generation ends. Nothing is frozen without such growth.
+        """
         self.freezer.wrote(ROWS)
         self.assertEqual(self.frozen, 0)
         self.allocated += BLOCKS
@@ -55,7 +58,7 @@ class FreezerTests(SynchronousTestCase):
             self.assertEqual(self.frozen, frozen)
 
     def test_shrinking(self) -> None:
-        """Growth counts from the least there was since."""
+        """After memory has shrunk, growth by C{BLOCKS} from the lower level freezes objects again."""
         self.allocated += 10 * BLOCKS
         self.freezer.wrote(ROWS)
         self.allocated -= 9 * BLOCKS
@@ -65,7 +68,10 @@ class FreezerTests(SynchronousTestCase):
         self.assertEqual(self.frozen, 2)
 
     def test_periodic(self) -> None:
-        """Many new objects are frozen, but only by a process that has worked."""
+        """
+        New objects are frozen only when there are more than C{UNFROZEN_MAX} and the process has used enough further CPU
+        time.
+        """
         self.addCleanup(gc.unfreeze)
         gc.freeze()
         freezer, objects = PeriodicFreezer(), []
@@ -75,7 +81,7 @@ class FreezerTests(SynchronousTestCase):
             self.assertEqual(all(young is not objects[0] for young in gc.get_objects()), is_frozen)
 
     def test_fewObjects(self) -> None:
-        """Fewer objects are not counted for ever."""
+        """Fewer than C{UNFROZEN_MAX} new objects are frozen too, once they have been counted often enough."""
         self.addCleanup(gc.unfreeze)
         gc.freeze()
         freezer, objects = PeriodicFreezer(), [[] for _ in range(UNFROZEN_MAX // 2)]
@@ -85,7 +91,7 @@ class FreezerTests(SynchronousTestCase):
 
     @slow
     def test_calmed(self) -> None:
-        """The process's collector looks rarely, and not at what was there before."""
+        """C{configure_collector} sets the collector's thresholds to C{THRESHOLDS}, and freezes the existing objects."""
         self.addCleanup(gc.set_threshold, *gc.get_threshold())
         self.addCleanup(gc.unfreeze)
         self.addCleanup(gc.callbacks.remove, self.freezer.on_collection)
@@ -153,7 +159,10 @@ class CyclesTests(SynchronousTestCase):
 
     @slow
     def test_requests(self) -> None:
-        """Reads, writes, waits and refusals leave what the simplest request does."""
+        """
+        Reads, writes, blocking queries and refused requests leave about as many objects in reference cycles as the
+        simplest request.
+        """
         ask = self.server.ask
         simplest = self.left(lambda: ask("GET", "/v1/status/leader"))
         check = {"Name": "web", "Check": {"TTL": "30s"}}

@@ -143,29 +143,35 @@ class HostNameTests(SynchronousTestCase):
         self.assertEqual(sorted(missing), [])
 
     def test_onlyIPv6(self):
-        """The name has only an IPv6 address."""
+        """Every feature that takes a host name reaches a name that has only an IPv6 address."""
         self.start(lambda: succeed([SIX]))
         self.assertReached(SIX)
 
     def test_deadAddress(self):
-        """The first address does not respond."""
+        """Every feature that connects by TCP reaches a name's second address if the first does not respond."""
         self.start(lambda: succeed([DEAD, FIRST]))
         self.assertReached(FIRST, but=DATAGRAMS)
 
     def test_changedAddress(self):
-        """The name gets another address. With both families, datagrams use IPv4."""
+        """
+        Every feature reaches the IPv4 address of a name that also has an IPv6 address, and later the name's new
+        address.
+        """
         self.start(lambda: succeed([SIX, FIRST]))
         self.assertReached(FIRST)
         self.resolve = lambda: succeed([SECOND])
         self.assertReached(SECOND)
 
     def test_slowResolver(self):
-        """Each lookup takes four seconds."""
+        """Every feature that takes a host name reaches its target although each lookup takes four seconds."""
         self.start(lambda: deferLater(self.cluster.clock, 4, lambda: [FIRST]))
         self.assertReached(FIRST)
 
     def test_silentResolver(self):
-        """Checks and the doctor name the lookup while the resolver is silent. All work when it has recovered."""
+        """
+        While lookups time out, the checks' output and the diagnosis name the failed lookup. Every feature reaches its
+        target once the resolver works again.
+        """
 
         def give_up():
             raise LookupFailed(NAME, "temporary failure in name resolution")

@@ -104,7 +104,10 @@ class RouteTests(ClusterCase):
 
     @slow
     def test_twoDatacenters(self) -> None:
-        """Raft, calls, snapshots, keys, replication and the doctor use their links, and nothing goes past them."""
+        """
+        In two datacenters, every connection of an agent goes through the configured transport, and each link (C{lan},
+        C{rpc}, C{wan}, C{clients}) uses only its own ports and kinds of traffic.
+        """
         cluster = self.make(3, 1, 2, transports=ALL_LINKS, encrypt=KEY, primary_datacenter="dc1")
         self.addCleanup(cluster.stop)
         connects: list[str] = []
@@ -175,7 +178,10 @@ class RouteTests(ClusterCase):
         )
 
     def test_contexts(self) -> None:
-        """A server's C{wan} gets two networks, a client agent's none."""
+        """
+        For the link C{wan}, a server asks the transport for one network for gossip and one for calls. A client agent
+        asks for none.
+        """
         self.start(self.make(1, 1, transports={"wan": "recording"}))
         self.assertEqual(
             [(context.node_name, context.link, context.traffic) for context in self.transport.contexts],
@@ -214,7 +220,10 @@ class ReportTests(ClusterCase):
         return [line for line in self.log if line.startswith("The WAN link has no TLS")]
 
     def test_self(self) -> None:
-        """The names are shown, for the links that the agent has; options are not."""
+        """
+        C{/v1/agent/self} names the transport of each link that the agent has. A password in a transport's options is
+        neither there nor in the log.
+        """
         cluster = self.start(self.make(1, 1, 2, transports={**ALL_LINKS, "rpc": "direct"}))
         names = {"lan": "recording", "rpc": "direct", "clients": "recording"}
         for agent, expected in (("server1", {**names, "wan": "recording"}), ("client1", names)):
@@ -223,12 +232,15 @@ class ReportTests(ClusterCase):
             self.assertNotIn("s3cret", response.text + "".join(self.log))
 
     def test_singleDatacenter(self) -> None:
-        """A WAN pool without another datacenter is no problem."""
+        """A WAN pool without TLS causes no warning and no finding while there is no other datacenter."""
         cluster = self.start(self.make(3, ports={"serf_wan": 8302}))
         self.assertEqual((self.findings(cluster["server1"]), self.warnings()), ({}, []))
 
     def test_configuredToJoin(self) -> None:
-        """The warning comes at the start, before another datacenter is reached."""
+        """
+        A server with C{retry_join_wan} and without TLS logs one warning and has the finding C{wan-without-tls}, before
+        it reaches another datacenter.
+        """
         cluster = self.start(self.make(ports={"serf_wan": 8302}, retry_join_wan=["10.9.9.9"]))
         self.assertEqual(len(self.warnings()), 1)
         self.assertIn("server1 has no TLS", self.findings(cluster["server1"])["wan-without-tls"])
@@ -257,7 +269,10 @@ class ReportTests(ClusterCase):
         self.assertEqual([line for line in self.log if "TLS" in line or "tls" in line], [])
 
     def test_encryption(self) -> None:
-        """Calls need the agent's TLS, gossip a key that is used; a secure network serves for both."""
+        """
+        The finding C{wan-without-tls} and its warning name the unencrypted traffic: calls without TLS, or gossip
+        without an enforced key. Neither appears if both are encrypted, or if the transport is secure.
+        """
         tls = {"tls": {"internal_rpc": self.files(SERVER) | VERIFIED}}
         for configuration, traffic in (
             (tls, "its gossip."),

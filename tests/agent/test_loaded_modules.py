@@ -94,14 +94,16 @@ print(*sys.modules)
         self.assertIn("txconsul.agent.mesh.xds_server", loaded)
 
     def test_all_methods(self):
-        """The modules that the table of methods leaves out declare none."""
+        """Importing the modules in C{NOT_IMPORTED} adds no RPC method to C{METHODS}."""
         code = f"from txconsul.methods.all_methods import METHODS as m; print(len(m)); import {', '.join(NOT_IMPORTED)}"
         before, after = output_of(f"{code}; print(len(m))").split()
         self.assertEqual(before, after)
 
     @slow
     def test_oidc(self):
-        """A server without such an auth method loads none of its provider, nor does a login with a bearer token."""
+        """
+        Importing the server and the login command loads neither the OIDC provider nor the code for logins by browser.
+        """
         loaded = loaded_by(
             "txconsul.agent.server.delegate", "txconsul.providers.factories", "txconsul.cli.commands.login"
         )
@@ -109,14 +111,20 @@ print(*sys.modules)
 
     @slow
     def test_unused_limits(self):
-        """A server loads the code of limits with the first limit."""
+        """
+        Importing the server loads C{door.rate_limits}, but not the modules for address limits, exemptions and limit
+        entries.
+        """
         loaded = loaded_by("txconsul.agent.lifecycle.startup", "txconsul.agent.server.delegate")
         self.assertIn("txconsul.door.rate_limits", loaded)
         unwanted = {"door.limits.addresses", "door.limits.exemptions", "agent.listeners.limit_entries"}
         self.assertEqual(loaded & {f"txconsul.{name}" for name in unwanted}, set())
 
     def test_endpoint_modules(self):
-        """Servers load at their start each module that an endpoint or a config entry imports inside a function."""
+        """
+        C{MODULES}, which servers load at their start, lists exactly the modules that endpoints and config entries
+        import inside functions.
+        """
         package = Path(txconsul.__file__).parent
         imported = {
             node.module
@@ -131,7 +139,7 @@ print(*sys.modules)
 
     @slow
     def test_zones(self):
-        """A server loads the code of redundancy zones only when they are used."""
+        """Importing the server loads autopilot, but not its code for redundancy zones."""
         loaded = loaded_by("txconsul.agent.server.delegate", "txconsul.agent.server.gauges")
         self.assertIn("txconsul.leader.autopilot", loaded)
         self.assertNotIn("txconsul.raft.autopilot_zones", loaded)

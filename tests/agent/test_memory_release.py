@@ -22,17 +22,17 @@ def release_times(durations, seconds):
 
 class MemoryReleaseTests(SynchronousTestCase):
     def test_pause(self):
-        """Free memory is released only after some work."""
+        """Free memory is released after each quarter second of work if a release takes no time."""
         self.assertEqual(release_times([0.0], 1), [0.25, 0.5, 0.75])
 
     def test_share(self):
-        """Longer releases are rarer."""
+        """If a release takes about 10 ms, memory is released only after every two seconds of work."""
         self.assertEqual(release_times([0.0099], 7), [0.25, 2.25, 4.25, 6.25])
 
     def test_alwaysSlow(self):
-        """Releases end if each of them delays requests."""
+        """Memory is no longer released after three releases in a row have taken 40 ms each."""
         self.assertEqual(len(release_times([0.04], 1000)), 3)
 
     def test_sometimesSlow(self):
-        """Releases of memory go on if only those after a peak are slow."""
+        """Memory keeps being released if every third release is fast, although the others take 40 ms."""
         self.assertGreater(release_times([0.04, 0.04, 0.001], 1000)[-1], 990)

@@ -32,7 +32,10 @@ class AgentTests(SynchronousTestCase):
         return self.cluster["server1"]
 
     def test_onlyUsedNetworks(self):
-        """Neither a reload nor the link wan without a WAN pool starts anything."""
+        """
+        The network of each link in use is started and stopped once, despite a reload. That of C{wan} is not started
+        without a WAN pool.
+        """
         server = self.make(("lan", "rpc", "wan", "clients"))
         self.cluster.start()
         self.assertEqual(server.ask("PUT", "/v1/agent/reload").status, 200)
@@ -40,6 +43,7 @@ class AgentTests(SynchronousTestCase):
         self.assertEqual(self.transport.events("server1"), [(link, *LIFE) for link in ("lan", "rpc", "clients")])
 
     def test_oneObjectForTwoLinks(self):
+        """A network object that serves two links is started and stopped only once."""
         server, made = self.make(("lan", "rpc")), {}
         self.transport.network = lambda _, below, context: made.setdefault(
             below, ServedNetwork(below, context, self.transport)
@@ -66,7 +70,10 @@ class AgentTests(SynchronousTestCase):
         self.cluster.until(lambda: server.leads)
 
     def test_failedStart(self):
-        """The agent ends with the cause, without secrets."""
+        """
+        If a network's start fails or takes too long, the agent fails with the cause, without the password, and stops
+        the network.
+        """
         server = self.make()
         for start, cause in (
             (lambda: fail(OSError("bad s3cret")), "OSError in startService.*bad (?!s3cret)"),
@@ -79,7 +86,10 @@ class AgentTests(SynchronousTestCase):
         self.assertEqual(self.transport.events("server1"), [("lan", "start", "stop")] * 2)
 
     def test_signalDuringStart(self):
-        """The agent stops without a leave and without an error."""
+        """
+        An agent that gets SIGTERM while a network is starting does not leave the cluster. It stops that network, and
+        ends without an error.
+        """
         server = self.make(("lan", "rpc"))
         server.configuration["leave_on_terminate"] = True
         self.transport.start = Deferred
@@ -115,7 +125,7 @@ class AgentTests(SynchronousTestCase):
         cancel.assert_called_once()
 
     def test_stopHangs(self):
-        """The agent waits for a limited time, for all networks together."""
+        """If two networks never finish stopping, the agent waits C{STOP_SECONDS} in all, and logs each of them."""
         server = self.make(("lan", "rpc"))
         self.transport.stop = Deferred
         self.cluster.start()
@@ -127,6 +137,10 @@ class AgentTests(SynchronousTestCase):
 
     @slow
     def test_invitations(self):
+        """
+        A server that joins by invitation first starts, uses and stops a temporary network, and then the networks of its
+        links.
+        """
         self.make(("rpc", "wan"), servers=2, datacenters=("dc1", "dc2"), secure=True)
         self.cluster.start().advance(5)
         for name, temporary in (("server2", "rpc"), ("dc2-server1", "wan")):
@@ -143,10 +157,14 @@ class AutoConfigTests(DatacenterTestCase):
         self.client.configuration["transports"] = {"rpc": "serving"}
 
     def test_temporaryNetwork(self):
+        """
+        A client agent with C{auto_config} uses and stops a temporary C{rpc} network, and then starts its lasting one.
+        """
         self.start()
         self.assertEqual(self.transport.events("client1"), [("rpc", *LIFE), ("rpc", "start", "use")])
 
     def test_stopWhileWaiting(self):
+        """A client agent that is stopped while it waits for its configuration stops its temporary network."""
         self.settings["server_addresses"] = [self.server.address]
         self.start_client()
         self.cluster.result(self.client.stop())

@@ -197,7 +197,10 @@ _REACHES_OUTSIDE = re.compile(
 class CompletenessTests(SynchronousTestCase):
     @slow
     def test_everyModule(self):
-        """A module that uses a thread, a program, a plugin or an HTTP client for outside work has a row."""
+        """
+        The tables of this file list exactly the modules that use a thread, a program, a plugin or an HTTP client for
+        outside work.
+        """
         found = {
             name.removeprefix("txconsul.")
             for name, path in modules().items()
@@ -208,6 +211,7 @@ class CompletenessTests(SynchronousTestCase):
         self.assertEqual(found, set(listed.split()))
 
     def test_namedTests(self):
+        """Every test file that C{ELSEWHERE} names exists."""
         self.assertEqual([name for name in ELSEWHERE if not (PACKAGE.parent / "tests" / name).exists()], [])
 
 
@@ -336,10 +340,17 @@ class ProviderTests(FaultTestCase):
         self.cluster.until(self.has_joined, RESUMED_SECONDS)
 
     def test_refuses(self):
+        """
+        A failing address provider is named in a warning and in the status of C{retry_join}. The agent joins once the
+        provider works.
+        """
         self.check(REFUSES, 0)
 
     def test_hangs(self):
-        """Later attempts start no second thread."""
+        """
+        A hanging address provider is reported, and later attempts start no second thread. The agent joins once the
+        provider responds.
+        """
         self.check(HANGS, 90)
 
     def test_twoCallers(self):

@@ -35,7 +35,10 @@ class OwnFilesTests(ConfigurationTestCase):
             self.write(name, text, self.data)
 
     def test_skipped(self) -> None:
-        """Only the other files are read, also with a format for all files."""
+        """
+        The agent's own files in a configuration directory are skipped with a warning, also with C{-config-format}.
+        Other files are read.
+        """
         for format_flags in ([], ["-config-format=json"]):
             configuration = self.load(*self.flags, *format_flags, hcl=self.hcl)
             self.assertEqual(configuration.datacenter, "west")
@@ -45,11 +48,16 @@ class OwnFilesTests(ConfigurationTestCase):
             )
 
     def test_otherDirectory(self) -> None:
-        """Outside of the data directory, these names are those of ordinary files."""
+        """
+        A file named like one of the agent's own is read as configuration if its directory is not the data directory.
+        """
         self.assertIn("invalid config key agent", self.refused(*self.flags))
 
     def test_invalidFile(self) -> None:
-        """An invalid file is reported, not the own files: it may be the one that names the data directory."""
+        """
+        If a configuration file is invalid and the data directory is unknown, the error names that file, not one of the
+        agent's own.
+        """
         self.write("zone.json", "{", self.data)
         self.assertIn("zone.json", self.refused(*self.flags))
 

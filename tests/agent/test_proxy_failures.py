@@ -51,7 +51,10 @@ class FailedQueryTests(MeshTestCase):
         raise Unavailable("out of order")
 
     def test_unreachableDatacenter(self) -> None:
-        """A failover datacenter that is down costs its instances, and is logged once."""
+        """
+        If a failover datacenter is unreachable, Envoy still gets its listeners and new intentions, and the failure is
+        logged once.
+        """
         self.write("service-resolver", "db", Failover={"*": {"Datacenters": ["dc2"]}})
         self.sidecar("db")
         envoy, _ = self.connect()
@@ -112,7 +115,7 @@ class FailedQueryTests(MeshTestCase):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_required(self) -> None:
-        """Without the mesh entry, a sidecar gets nothing."""
+        """Envoy gets no configuration while the query for the C{mesh} config entry fails."""
         self.sidecar()
         self.broken["ConfigEntry.Get", "mesh"] = self.unavailable
         envoy, _ = self.connect()
@@ -120,7 +123,10 @@ class FailedQueryTests(MeshTestCase):
         self.assertEqual(envoy.received, [])
 
     def test_intentions(self) -> None:
-        """Without intentions, only upstreams listen, although the default is to allow. A running Envoy gets nothing."""
+        """
+        While the query for intentions fails, a new Envoy gets only its upstream listeners, and one that is already
+        running gets no update. Both get the public listener once the query works.
+        """
         self.sidecar("db")
         self.broken["Intention.Match", ""] = self.unavailable
         (new, _), (running, _) = self.connect(), self.connect(listeners={PUBLIC: "old"})
@@ -132,7 +138,10 @@ class FailedQueryTests(MeshTestCase):
         self.assertEqual([envoy.has[LISTENER][PUBLIC]["name"] for envoy in (new, running)], [PUBLIC] * 2)
 
     def test_defaults(self) -> None:
-        """Without the central configuration, only upstreams listen. The others open when it arrives."""
+        """
+        While the query for service defaults fails, a sidecar gets only its upstream listeners and a mesh gateway gets
+        none, which is logged. The missing listeners arrive once the query works.
+        """
         self.sidecar("db")
         self.gateway("mesh-gateway")
         for count, failure in enumerate(
@@ -163,7 +172,10 @@ class FailedQueryTests(MeshTestCase):
             self.disconnect()
 
     def test_defaultsOfNewUpstream(self) -> None:
-        """The query for a changed registration does not close its listener."""
+        """
+        If the query for service defaults fails after an upstream is added, the public listener stays, and the upstream
+        gets its listener.
+        """
         self.sidecar()
         envoy, _ = self.connect()
         self.broken["ConfigEntry.ResolveServiceConfig", "web"] = self.unavailable
@@ -253,7 +265,10 @@ class InvalidValueTests(MeshTestCase):
             self.assertIn(b"PathRegex is not valid", self.ask("PUT", path, body, 500).body)
 
     def test_stored(self) -> None:
-        """If it is stored already, it costs its source or its route."""
+        """
+        An invalid regular expression that is already stored makes its intention deny everything from that source, and
+        its route is left out. Both are logged, and other intentions and routes still reach Envoy.
+        """
         self.patch(envoy_validation, "validate_entry", lambda entry: ())
         sources = [
             {"Name": name, "Permissions": [{"Action": "deny", "HTTP": {"PathRegex": regex}}]}
@@ -333,7 +348,10 @@ class PermissionTests(MeshTestCase):
         self.assertIn("service:write", str(error))
 
     def test_withoutPermission(self) -> None:
-        """Without a permission, nothing tells whether a service exists. Writing another service is not enough."""
+        """
+        A stream without C{service:write} for its own service is refused and gets nothing, whether or not the service
+        exists. Write permission for another service is not enough.
+        """
         for id in ("web", "unknown"):
             self.assert_refused(self.connect(id)[1])
         self.permit('service_prefix "" { policy = "read" } service "other" { policy = "write" }')
@@ -344,7 +362,10 @@ class PermissionTests(MeshTestCase):
 
     @slow
     def test_lostLater(self) -> None:
-        """The stream ends when its token loses the permission. An upstream that it may not read costs only itself."""
+        """
+        The stream of each kind of proxy ends when its token loses C{service:write}. Before that, a sidecar that may not
+        read its upstream gets only its public listener.
+        """
         self.permit("".join(f'service "{name}" {{ policy = "write" }}\n' for name in self.names.values()))
         streams = [self.connect(id) for id in self.names]
         self.assertEqual([*streams[0][0].has[LISTENER]], [PUBLIC])
@@ -385,7 +406,10 @@ class DefaultPolicyTests(MeshTestCase):
     """C{acl.default_policy} without C{acl.enabled}."""
 
     def test_everywhere(self) -> None:
-        """Envoy, the authorization of connections, the check of intentions and the topology follow it."""
+        """
+        With ACLs disabled, C{acl.default_policy} decides Envoy's rules, the authorization of connections, the check of
+        intentions and the topology.
+        """
         for policy in ("deny", "allow"):
             self.start(acl={"default_policy": policy})
             self.sidecar("db")

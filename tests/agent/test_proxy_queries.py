@@ -37,7 +37,10 @@ class PreparedQueryTests(MeshTestCase):
         return [found(one, "socket_address")[0]["address"] for one in endpoints if one["health_status"] == "HEALTHY"]
 
     def test_createdAndDeleted(self) -> None:
-        """The query decides about the instances. Without it there are none, and the listener stays as it is."""
+        """
+        Envoy has the instances that a prepared query selects while the query exists, and none before or after. The
+        upstream's listener is not sent again.
+        """
         envoy, _ = self.connect()
         self.assertEqual((self.healthy(envoy), self.logged("there is no such prepared query")), ([], 1))
         self.assertIn("prepared_query:q:127.0.0.1:9000", envoy.has[LISTENER])
@@ -63,7 +66,7 @@ class PreparedQueryTests(MeshTestCase):
         self.assertRegex(" ".join(found(envoy.has[CLUSTER], "sni")), r"^db\.default\.dc1\.internal\.\S+$")
 
     def test_sameResult(self) -> None:
-        """The random order of the instances causes no update."""
+        """Repeating a prepared query with unchanged instances sends Envoy no update, despite their random order."""
         self.create()
         envoy, _ = self.connect()
         envoy.received.clear()
@@ -75,7 +78,10 @@ class ProviderPermissionTests(MeshTestCase):
     """Who may read C{jwt-provider} entries."""
 
     def test_read(self) -> None:
-        """A token that may write some service may; one that only reads services may not."""
+        """
+        A C{jwt-provider} entry can be read by a token that may write some service, but not by one that may only read
+        it.
+        """
         self.start(acl=ACL)
         self.write("jwt-provider", "login", JSONWebKeySet={"Local": {"Filename": "keys"}})
         for verb, status in (("write", 200), ("read", 403)):

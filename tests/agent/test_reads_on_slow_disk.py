@@ -25,7 +25,10 @@ class SlowDiskTests(SynchronousTestCase):
         self.directory.mkdir(parents=True)
 
     def test_limit(self) -> None:
-        """Too many tasks are refused. Those of clients that have disconnected count until they have run."""
+        """
+        A task beyond C{TASKS_MAX} fails with L{Unavailable}, even if the waiting tasks were cancelled. Tasks are
+        accepted again once those have run.
+        """
         limited = LimitedWorker(self.worker)
         for _ in range(TASKS_MAX):
             task = limited.run(int)
@@ -38,7 +41,9 @@ class SlowDiskTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(task), 7)
 
     def test_bootstrapReset(self) -> None:
-        """The file is read and deleted by the worker."""
+        """
+        The file C{acl-bootstrap-reset} is read and deleted only when the worker runs. A missing file gives the index 0.
+        """
         file = self.directory / "acl-bootstrap-reset"
         reset = BootstrapReset(str(self.directory), self.worker)
         index = Deferred.fromCoroutine(reset.index())
@@ -49,7 +54,10 @@ class SlowDiskTests(SynchronousTestCase):
         self.assertEqual([self.successResultOf(result) for result in (index, forgotten, missing)], [12, None, 0])
 
     def test_diskUsage(self) -> None:
-        """A hanging measurement is neither repeated nor awaited for long."""
+        """
+        While measuring the disk hangs, the metrics lack its size, no second measurement starts, and the wait ends after
+        C{MEASURE_SECONDS}. The size appears when the measurement ends.
+        """
         clock = Clock()
         usage = DiskUsage(str(self.directory), self.worker, clock)
         measured = usage.measure()

@@ -92,7 +92,10 @@ class CommandTests(SynchronousTestCase):
         self.commands.run(UserEvent(payload=json.dumps({"Prefix": prefix, "Session": self.session}).encode()))
 
     def test_followed(self) -> None:
-        """The acknowledgement, the output, the signs of life and the exit code are keys of the session."""
+        """
+        The agent writes a command's acknowledgement, its output in pieces, an empty piece while it is silent, and its
+        exit code to keys under the session.
+        """
         self.ask({"Args": ["a", "b c"], "Wait": 2 * SECOND})
         (program,) = self.programs
         self.assertEqual((program.words, self.value("ack"), self.value("exit")), (["a", "b c"], b"", None))
@@ -108,7 +111,10 @@ class CommandTests(SynchronousTestCase):
         self.assertEqual(self.served.clock.getDelayedCalls(), [])
 
     def test_kinds(self) -> None:
-        """A line is the shell's; a script is a file for as long as it runs, which its owner may run."""
+        """
+        A command line is run by C{$SHELL -c}. A script is written to an executable file that is deleted when it ends. A
+        program without an exit code is reported as -1.
+        """
         self.patch(os, "environ", {"SHELL": "/bin/other"})
         self.ask({"Command": "echo $HOME"})
         self.assertEqual(self.programs[-1].words, ["/bin/other", "-c", "echo $HOME"])
@@ -157,7 +163,10 @@ class CommandTests(SynchronousTestCase):
         return self.programs[-1]
 
     def test_election(self) -> None:
-        """The program continues, and its output and exit code are stored afterwards."""
+        """
+        A program keeps running while writes fail for lack of a leader, and its output and exit code are stored
+        afterwards.
+        """
         for code, error in enumerate((LeadershipLost(), RemoteError("No cluster leader"), RetryElsewhere())):
             program = self.fail_writes(error, 20)
             program.ended.callback(code)
@@ -173,7 +182,10 @@ class CommandTests(SynchronousTestCase):
             self.assertEqual((program.terminated, program.held), (False, False))
 
     def test_sessionEndsDuringOutage(self) -> None:
-        """The program continues if the agent's own silence may be why the session was ended."""
+        """
+        A program is terminated if its session is gone after a short outage, but keeps running if the outage was longer
+        than C{OVERDUE_SECONDS}.
+        """
         for seconds, is_ended in ((2, True), (OVERDUE_SECONDS + 2, False)):
             program = self.fail_writes(LeadershipLost(), seconds)
             self.served.consensus.refused = RemoteError('rpc error making call: invalid session "s"')
@@ -190,7 +202,10 @@ class CommandTests(SynchronousTestCase):
         self.assertEqual(self.value("out/00000"), b"..")
 
     def test_tooMany(self) -> None:
-        """The number of running programs is limited. After the stop, no program is followed."""
+        """
+        At most C{COMMANDS_MAX} programs run at once, and another can start when one has ended. Stopping the service
+        leaves no timer.
+        """
         for _ in range(COMMANDS_MAX + 1):
             self.ask({"Command": "x", "Wait": SECOND})
         self.assertEqual(len(self.programs), COMMANDS_MAX)

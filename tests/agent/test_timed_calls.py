@@ -13,7 +13,10 @@ from txconsul.net.shared_results import SharedResults
 
 class FirstResultTests(SynchronousTestCase):
     def test_headStart(self) -> None:
-        """Others are asked when the first is slow. The first result cancels the rest, and leaves no timer."""
+        """
+        If the first call has no result after its head start of one second, C{first_result} makes the other calls. The
+        first result cancels the slow call, and leaves no timer.
+        """
         clock, slow = Clock(), Deferred[str]()
         first = first_result([lambda: slow, lambda: succeed("b"), lambda: succeed("c")], 5, clock, 1)
         self.assertNoResult(first)
@@ -21,7 +24,10 @@ class FirstResultTests(SynchronousTestCase):
         self.assertEqual((self.successResultOf(first), slow.called, clock.getDelayedCalls()), ("b", True, []))
 
     def test_failures(self) -> None:
-        """A refused token ends the attempts at once; other errors only when all have failed, or the time is over."""
+        """
+        C{first_result} fails at once with L{PermissionDenied}. After other errors, it fails only when all calls have
+        failed or the time is over.
+        """
         clock = Clock()
         self.failureResultOf(first_result([Deferred, lambda: fail(PermissionDenied())], 5, clock), PermissionDenied)
         self.failureResultOf(first_result([lambda: fail(ServerUnreachable())] * 2, 5, clock), AllFailed)
@@ -46,7 +52,10 @@ class SharedResultsTests(SynchronousTestCase):
         return self.shared.get(key, work)
 
     def test_shared(self) -> None:
-        """Equal keys share the work and its result, even if the first request is cancelled."""
+        """
+        Requests with the same key get the result of one piece of work, even if the first is cancelled. Another key, or
+        a request two seconds later, waits for new work.
+        """
         cancelled, second, other = self.get(), self.get(), self.get("b")
         cancelled.cancel()
         self.failureResultOf(cancelled, CancelledError)
@@ -57,14 +66,16 @@ class SharedResultsTests(SynchronousTestCase):
         self.assertNoResult(self.get())
 
     def test_failure(self) -> None:
-        """A failure is not kept."""
+        """After the work has failed, the next request waits for new work instead of getting that failure."""
         first = self.get()
         self.started[0].errback(ServerUnreachable())
         self.failureResultOf(first, ServerUnreachable)
         self.assertNoResult(self.get())
 
     def test_paused(self) -> None:
-        """Work that a pause of the process has delayed is not used for new requests."""
+        """
+        A request does not join work that began a minute ago, but starts new work, whose result later requests get.
+        """
         old = self.get()
         self.clock.advance(60)
         new = self.get()

@@ -20,7 +20,10 @@ class ChoiceTests(SynchronousTestCase):
     """Which storage is configured."""
 
     def test_none(self) -> None:
-        """Without a place or an interval, nothing is stored."""
+        """
+        No storage is configured without a destination, or with an interval of 0. A local path alone gives one
+        directory.
+        """
         path = self.mktemp()
         os.makedirs(path)
         local = {"local_storage": {"path": path}}
@@ -48,7 +51,10 @@ class ChoiceTests(SynchronousTestCase):
         self.assertEqual([storage.location for storage in storages], ["s3://b/", "s3://b/ (2)"])
 
     def test_destinations(self) -> None:
-        """Each block of C{backup_destinations} is one, with the defaults of the single blocks."""
+        """
+        Each block of C{backup_destinations} adds a destination, with the usual defaults for omitted keys. A bucket with
+        an access key ID but no secret key is a configuration error.
+        """
         buckets = [{"s3_bucket": "one", "s3_enable_kms": True}, {"s3_bucket": "two", "s3_key_prefix": ""}]
         lists = {"local_storage": [{"path": "/a"}, {"path": "/b"}], "aws_storage": buckets}
         configured = settings({"backup_destinations": lists, "local_storage": {"path": "/c"}})
@@ -90,7 +96,7 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual(self.directory.sizes(), {})
 
     def test_unusable(self) -> None:
-        """A missing directory is refused at its use, not at the start."""
+        """C{check} refuses a path that is missing or is a file, with an error that names the path."""
         for path in (os.path.join(self.path, "none"), __file__):
             error = self.assertRaises(StorageFailed, Directory(path).check)
             self.assertEqual(str(error), f"{os.path.abspath(path)} is no directory, and the agent does not create it")

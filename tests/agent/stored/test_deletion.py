@@ -92,7 +92,7 @@ class DeletionTests(SynchronousTestCase):
             self.assertEqual(len(cache), kept)
 
     def test_notCached(self):
-        """The release of a read that is never cached does nothing."""
+        """Releasing a key/value read, which is never cached, leaves the cache's other entry in place."""
         cache = self.cache_after_read(PROXY_SOURCE)
         cache.release("", "KVS.Get", KeyRequest())
         self.assertEqual(len(cache), 1)

@@ -23,11 +23,11 @@ class DecodeTests(SynchronousTestCase):
     """Such a file counts as damaged."""
 
     def test_deep(self) -> None:
-        """An unknown field may be nested deeply."""
+        """Decoding a file whose unknown field is nested 2,000 levels deep raises C{ValueError}."""
         self.assertRaises(ValueError, decode_file, file_with(b"\x81\xa1x" + b"\x91" * 2000), 100)
 
     def test_decompression(self) -> None:
-        """Compressed data must be complete, and within the limit."""
+        """Compressed data is decoded if it fits the size limit. Larger or truncated data raises C{ValueError}."""
         data = zlib.compress(bytes(1000))
         self.assertEqual(decode_file(compressed(data), 1000).data, bytes(1000))
         self.assertIn("more than 999 bytes", str(self.assertRaises(ValueError, decode_file, compressed(data), 999)))

@@ -54,6 +54,7 @@ class ItemTests(LoggingTestCase):
         return item and item.data
 
     def test_mode(self):
+        """The file of a stored item can be read and written only by its owner."""
         path = os.path.abspath(self.mktemp())
         stored = StoredItems(CacheDirectory(path, Files(), Inline()), self.clock, self.now, "dc1", "id", HOUR)
         stored.startService()
@@ -69,7 +70,10 @@ class ItemTests(LoggingTestCase):
         self.assertEqual(self.get("b"), data)
 
     def test_damaged(self):
-        """A file is dropped with a warning if it is cut, has any other byte, or is a copy. The others stay."""
+        """
+        A file that is truncated, extended, altered or a copy of another item's file is deleted with a warning, and
+        other items stay. A file with an unknown format version is logged with that version.
+        """
         self.put("b", b"other")
         name, contents = file_name("test", "a"), self.disk.contents
         data = contents[name]
@@ -85,7 +89,10 @@ class ItemTests(LoggingTestCase):
         self.assertTrue(self.lines("has version 2"))
 
     def test_neverOld(self):
-        """Once many changes may be applied, no power failure brings an old version back."""
+        """
+        Once the last of several C{put} calls has completed, a power failure brings back the old value of none of the
+        items.
+        """
         keys = [str(number) for number in range(6)]
         for seed in range(20):
             for key in keys:
@@ -114,7 +121,7 @@ class ItemTests(LoggingTestCase):
         self.assertEqual({self.get(key) for key in keys}, {b"first"})
 
     def test_urgentDuringBatch(self):
-        """An urgent change waits for only one file of a batch."""
+        """A change to an existing item is written after only one further file of a batch of new items."""
         self.put_many()
         self.disk.writes.clear()
         self.put("a", b"new")
@@ -143,19 +150,23 @@ class ItemTests(LoggingTestCase):
         self.assertEqual((self.get(), self.disk.contents), (None, {}))
 
     def test_listedUntilExpiry(self):
-        """An expired item is not listed, even before it is deleted."""
+        """An item is listed after 71 hours, but not after 73, when its maximum age of 72 hours has passed."""
         for hours, keys in ((71, ["a"]), (2, [])):
             self.offset += hours * HOUR
             self.assertEqual([item.key for item in self.stored.items("test")], keys)
 
     def test_knownServers(self):
-        """Each server of the cluster is noted once, also while it is down."""
+        """
+        A newly reported server is added to the known servers once, and a server that is no longer reported stays known.
+        """
         for _ in range(2):
             self.stored.limits.note_cluster(ClusterMarks(CLUSTER.roots, ("other",)))
         self.assertEqual(self.stored.limits.cluster.servers, ("other", "server"))
 
     def test_age(self):
-        """Restarts do not extend the use."""
+        """
+        An item is dropped after 72 hours without contact to a server, although the agent has restarted in between.
+        """
         for _ in range(2):
             self.clock.advance(35 * HOUR)
             self.start()
@@ -176,7 +187,10 @@ class ItemTests(LoggingTestCase):
         self.assertEqual(self.get(), b"new")
 
     def test_idle(self):
-        """Only the contact is written, once an hour. It keeps all items but those that are not refreshed."""
+        """
+        While nothing changes, only the time of the last server contact is written, once an hour. After 80 hours an
+        unchanged item is still there, but one that was marked as outdated is gone.
+        """
         self.put("b", b"outdated")
         self.stored.set_outdated("test", "b")
         self.disk.writes.clear()
@@ -196,7 +210,10 @@ class ItemTests(LoggingTestCase):
             self.settle()
 
     def test_putBack(self):
-        """The file of a deleted or replaced item gets no time from later contacts."""
+        """
+        An old file of a deleted or replaced item is not used if it is put back after 73 hours, although servers have
+        responded all that time.
+        """
         self.put("b", b"old")
         before = self.disk.contents
         self.stored.delete("test", "a")
@@ -208,7 +225,10 @@ class ItemTests(LoggingTestCase):
         self.assertEqual((self.get(), self.get("b")), (None, None))
 
     def test_ownConfirmation(self):
-        """After a restart, contacts confirm only the items that are kept. New owners confirm none."""
+        """
+        After a restart, contact with servers extends the life only of items for which C{keep_confirmed} is called.
+        Another item expires after 72 hours, even if its owners have changed.
+        """
         self.put("b", b"kept")
         self.pass_hours(100)
         self.start()
@@ -222,7 +242,10 @@ class ItemTests(LoggingTestCase):
         self.assertEqual((self.get(), self.get("b")), (None, b"kept"))
 
     def test_earlierRelease(self):
-        """In the files of 0.3.0, the last contact has confirmed all items but those that the note names."""
+        """
+        Items in the files of 0.3.0 are as recent as the last server contact, except those that the contact file lists
+        as outdated, which expire.
+        """
         long_ago, outdated = self.now() - 1000 * HOUR, {file_name("test", "b"): self.now() - 73 * HOUR}
         note = msgspec.msgpack.encode({"cluster": CLUSTER, "outdated": outdated})
         for kind, key, data in (("test", "a", b"old"), ("test", "b", b"old"), ("contact", "", note)):
@@ -234,7 +257,10 @@ class ItemTests(LoggingTestCase):
             self.pass_hours(2)
 
     def test_cluster(self):
-        """A root that stays identifies the cluster; without a mesh, any server that was seen."""
+        """
+        Stored items are kept if the cluster still has a known CA root or, without roots, a known server. Otherwise they
+        are dropped.
+        """
         for marks, expected in (
             (ClusterMarks(("next", "root"), ("restored",)), b"old"),
             (ClusterMarks((), ("server",)), b"old"),
@@ -246,7 +272,10 @@ class ItemTests(LoggingTestCase):
             self.assertEqual(self.get(), expected)
 
     def test_owners(self):
-        """An item goes with its last owner, also if that was deregistered while the agent was stopped."""
+        """
+        After a restart, an item is deleted if none of the services that own it is still registered. Items without
+        owners stay.
+        """
         self.put("b", b"shared", ["web", "db"])
         self.put("c", b"own", ["web"])
         self.start()
@@ -265,7 +294,7 @@ class ItemTests(LoggingTestCase):
         self.assertEqual((self.get(), self.disk.contents), (None, {}))
 
     def test_limit(self):
-        """A version that does not fit deletes the one before."""
+        """If an item's new value exceeds C{BYTES_MAX}, that is logged, and the file with its old value is deleted."""
         self.patch(items, "BYTES_MAX", 1000)
         self.put("a", bytes(1001))
         self.assertTrue(self.lines("More than 1000 bytes"))

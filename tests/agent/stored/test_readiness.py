@@ -10,7 +10,7 @@ from txconsul.testing.cache_disk import CacheDisk
 
 class ReadinessTests(RestartingTestCase):
     def test_outage(self):
-        """Without servers, it is ready only if it has stored data."""
+        """A client agent that starts without servers reports C{READY=1} only if it has stored data."""
         self.begin()
         self.authorize()
         self.cluster.advance(5)

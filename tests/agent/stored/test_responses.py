@@ -28,7 +28,11 @@ from txconsul.steps import finish
 
 class UseTests(RestartingTestCase):
     def test_afterTwoSeconds(self):
-        """The servers are tried once, for two seconds. Responses have their age, and other reads fail."""
+        """
+        A client agent that restarts without servers waits about two seconds, and then answers from stored responses,
+        with their age. Uncached reads fail, no file has the token's secret, and the log and the doctor report the use
+        of stored data. When a server returns, responses are current again.
+        """
         self.begin()
         self.intend("allow")
         roots = ask(self.client, "GET", "agent/connect/ca/roots").json()
@@ -96,7 +100,10 @@ class UseTests(RestartingTestCase):
         self.assertEqual(answers, [["240.0.0.1"], [], [], ["240.0.0.1"]])
 
     def test_serversFirst(self):
-        """With servers, what has changed meanwhile counts from the first request."""
+        """
+        If servers are reachable after a restart, the first request sees an intention that was changed while the agent
+        was down, and stored data is not used.
+        """
         self.begin()
         self.intend("allow")
         self.assertEqual(self.action(), "allow")
@@ -108,7 +115,10 @@ class UseTests(RestartingTestCase):
         self.assertEqual(self.lines("stored data"), [])
 
     def test_maximumAge(self):
-        """A running agent stops using a stored response, too."""
+        """
+        A running agent without servers stops using a stored DNS response, and deletes its file, after
+        C{persist_max_age}.
+        """
         self.begin(cache={"persist_max_age": "60s"})
         self.assertEqual(self.resolve("db.service"), ["10.9.0.1"])
         self.cluster.advance(70)
@@ -121,7 +131,10 @@ class UseTests(RestartingTestCase):
         self.assertEqual(self.files("dns"), [])
 
     def test_otherCluster(self):
-        """New servers at the old addresses make the agent delete even what it has not asked them for."""
+        """
+        When the agent finds servers of another cluster at the old addresses, it deletes its stored responses, even
+        those that it has not requested again.
+        """
         self.begin()
         self.assertEqual(self.resolve("db.service"), ["10.9.0.1"])
         self.cluster.advance(1)
@@ -135,6 +148,10 @@ class UseTests(RestartingTestCase):
         self.assertFalse(self.resolve("db.service"))
 
     def test_deregistered(self):
+        """
+        Deregistering a service deletes the stored response with its intentions. After a new registration and request,
+        the response is stored again.
+        """
         self.begin()
         self.intend("allow")
         self.action()
@@ -149,7 +166,10 @@ class UseTests(RestartingTestCase):
         self.assertEqual(sorted(self.files("response")), sorted(before))
 
     def test_dnsLimit(self):
-        """The name that was requested longest ago is deleted. Names that do not exist are not stored."""
+        """
+        At the limit of stored DNS responses, the name that was requested longest ago is deleted. Names that do not
+        exist are not stored.
+        """
         self.patch(responses, "DNS_RESPONSES_MAX", 2)
         self.begin()
         self.add_instance("a", "10.9.0.2")
@@ -162,7 +182,9 @@ class UseTests(RestartingTestCase):
         self.assertEqual([bool(self.resolve(f"{name}.service")) for name in ("db", "a", "b")], [False, True, True])
 
     def test_churn(self):
-        """Instances are written every few seconds, and the last ones in the end."""
+        """
+        Twenty changes of a service in ten seconds cause only two or three writes, and the final instances are stored.
+        """
         self.begin()
         self.resolve("db.service")
         self.cluster.advance(1)
@@ -177,7 +199,10 @@ class UseTests(RestartingTestCase):
         self.assertEqual(len(ask(self.client, "GET", "health/service/db?cached").json()), 21)
 
     def test_idle(self):
-        """A prepared query that is executed again and again is written only if its instances change."""
+        """
+        A prepared query that is repeated with unchanged instances causes no further write, and is still answered after
+        a restart without servers.
+        """
         self.begin()
         for number in range(2, 6):
             self.add_instance("db", f"10.9.0.{number}")
@@ -251,6 +276,10 @@ class DenialTests(RestartingTestCase):
         return self.cluster.clock.now - started
 
     def test_slowDisk(self):
+        """
+        With a slow disk, a new denial takes effect only after the time of a write, and still holds after a restart
+        without servers.
+        """
         self.allow()
         self.disk.seconds = 0.5
         self.assertGreater(self.deny(), 0.5)
@@ -260,7 +289,10 @@ class DenialTests(RestartingTestCase):
         self.assertEqual(self.action(), "deny")
 
     def test_fullDisk(self):
-        """The old file is deleted. The new one is written when there is space."""
+        """
+        On a full disk, a new denial takes effect at once, and the old response's file is deleted. The new file is
+        written when there is space.
+        """
         self.allow()
         before = sorted(self.files("response"))
         self.disk.files.room = 0
@@ -271,6 +303,10 @@ class DenialTests(RestartingTestCase):
         self.assertEqual(sorted(self.files("response")), before)
 
     def test_hangingDisk(self):
+        """
+        With a hanging disk, a new denial takes effect after one second. It is stored when the disk returns, and holds
+        after a restart without servers.
+        """
         self.allow()
         self.disk.hangs = True
         self.assertApproximates(self.deny(), 1.0, 0.1)
@@ -281,7 +317,10 @@ class DenialTests(RestartingTestCase):
         self.assertEqual(self.action(), "deny")
 
     def test_otherToken(self):
-        """The response that another token got before the last start is deleted."""
+        """
+        A denial that one token receives also deletes the allowing response that was stored for another token before the
+        last start.
+        """
         self.allow()
         secret = self.token(WEB)["SecretID"]
         self.reboot()
@@ -343,7 +382,10 @@ class DenialTests(RestartingTestCase):
         self.reboot()
 
     def test_serverIsBehindAfterFullDisk(self):
-        """The denial could not be stored, and a server without it does not replace it."""
+        """
+        If a full disk kept a denial from being stored, the restarted agent gives no authorization result from a server
+        that has missed the denial.
+        """
         self.allow(servers=3)
         self.disk.files.room = 0
         self.deny_without_one_server()
@@ -352,7 +394,9 @@ class DenialTests(RestartingTestCase):
 
     @slow
     def test_serverIsBehind(self):
-        """A server without the denial does not replace the stored one."""
+        """
+        A stored denial stays in force after a restart, although the only running server has missed it and still allows.
+        """
         self.allow(servers=3)
         self.deny_without_one_server()
         for _ in range(10):
@@ -362,7 +406,9 @@ class DenialTests(RestartingTestCase):
         self.assertEqual(stale.json()["web"][0]["Action"], "allow")
 
     def test_restore(self):
-        """A lower index counts if it is the leader's."""
+        """
+        After a snapshot from before a denial is restored, the agent allows again, also after a restart without servers.
+        """
         self.allow()
         snapshot = ask(self.server, "GET", "snapshot").body
         self.deny()

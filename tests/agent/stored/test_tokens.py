@@ -36,7 +36,11 @@ class StoredTokenTests(RestartingTestCase):
         return sorted(name.partition("-")[0] for name, data in self.disk.contents.items() if hash in data)
 
     def test_replaced(self):
-        """A former token and its certificate end after the maximum age. The present ones stay, and are not written."""
+        """
+        The files of a service's former token and certificate are deleted after the maximum age, while those of its
+        present token stay without being rewritten. Even if the old files are put back, only the present token works
+        after a restart without servers.
+        """
         self.begin(cache={"persist_max_age": f"{MAX_AGE}s"})
         copies, new = self.disk.contents, self.token(WEB)
         self.use(new)
@@ -56,7 +60,10 @@ class StoredTokenTests(RestartingTestCase):
         self.assertNotIn(200, (self.leaf(self.old), self.register(self.old)))
 
     def test_idleService(self):
-        """The agent finds out that the token of an idle service is deleted. Asking is no use of the token."""
+        """
+        The agent deletes the files of a deleted token although its service makes no requests. The agent's periodic
+        check does not change the token's time of last use.
+        """
         self.begin(cache={"persist_max_age": f"{MAX_AGE}s"})
         self.cluster.advance(5)
         uses, accessor = self.server.agent.context.token_uses, self.old["AccessorID"]
@@ -68,7 +75,10 @@ class StoredTokenTests(RestartingTestCase):
         self.assertEqual(self.kinds(self.old), [])
 
     def test_refused(self):
-        """Any refusal by a server deletes the token, but not one that is about another token."""
+        """
+        A stored token is deleted when a server refuses it, but not when a request with it gets "ACL not found" for
+        another token.
+        """
         self.begin()
         secret = self.old["SecretID"]
         self.assertIn(b"ACL not found", ask(self.client, "GET", f"acl/token/{secret}").body)
@@ -94,7 +104,10 @@ class StoredTokenTests(RestartingTestCase):
         self.assertNotIn("response", self.kinds(self.old))
 
     def test_preparedQuery(self):
-        """An answer that is not refreshed in the background ages from its last request."""
+        """
+        The stored DNS answer of a prepared query is deleted after the maximum age without requests, while that of a
+        service stays.
+        """
         super().begin(cache={"persist_max_age": f"{MAX_AGE}s"})
         ask(self.server, "POST", "query", {"Name": "all", "Service": {"Service": "db"}})
         self.resolve("all.query")

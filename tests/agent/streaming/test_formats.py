@@ -60,7 +60,10 @@ def copied(value):
 
 class FormatTests(SynchronousTestCase):
     def test_changes(self):
-        """The instances do not depend on the ones before."""
+        """
+        After a change from any list of instances to any other, the subscriber has exactly the new list, with msgpack
+        and with protobuf.
+        """
         states = [[], *([one] for one in INSTANCES)]
         for before, after, is_packed in product(states, states, (False, True)):
             self.assertEqual(receive([before, after], is_packed), after)

@@ -59,6 +59,9 @@ class PermissionChecks:
         self.assertEqual((len(self.subscriptions), self.queries()), (1, []))
 
     def test_refusal(self):
+        """
+        A watch of a service's mesh instances in another datacenter gets 403 if its token may not read the service.
+        """
         self.federate()
         self.assertEqual(self.get("index=1", self.token(ALL_NODES)["SecretID"], "connect/web").status, 403)
 
@@ -72,7 +75,7 @@ class PermissionChecks:
         self.assertEqual(self.cluster.result(waiting, 2).status, 403)
 
     def test_hiddenInstance(self):
-        """The header appears with the first instance that a token may not read."""
+        """The header about results filtered by ACLs appears once there is an instance that the token may not read."""
         self.federate()
         secret = self.token(WEB + TWO_NODES)["SecretID"]
         self.assertNotIn(FILTERED, self.get("index=1", secret).headers)
@@ -82,6 +85,7 @@ class PermissionChecks:
         self.assertEqual((nodes(response), response.headers[FILTERED]), (["a", "b"], "true"))
 
     def test_filter(self):
+        """A filter expression selects among the instances of another datacenter."""
         self.federate()
         self.assertEqual(nodes(self.get("index=1&filter=Node.Node==b")), ["b"])
 
@@ -124,7 +128,10 @@ class TxconsulTests(PermissionChecks, RemoteTestCase):
         self.assertEqual((nodes(response), response.headers[FILTERED]), (["a"], "true"))
 
     def test_policyOfOneDatacenter(self):
-        """The datacenter of the service decides."""
+        """
+        A policy that is limited to one datacenter grants access only if that is the service's datacenter, not the
+        watcher's.
+        """
         self.federate()
         for name, expected in (("dc1", ["a", "b"]), ("dc2", [])):
             self.put("acl/policy", {"Name": name, "Rules": WEB + ALL_NODES, "Datacenters": [name]})
@@ -132,7 +139,7 @@ class TxconsulTests(PermissionChecks, RemoteTestCase):
             self.assertEqual(nodes(self.get("index=1", secret)), expected)
 
     def test_localToken(self):
-        """A local token does not leave its datacenter."""
+        """A watch with a local token subscribes in the other datacenter without a token, and sees no instances."""
         self.federate()
         self.cluster.advance(10)
         local = {"Local": True, "Policies": [{"Name": "global-management"}]}
@@ -141,25 +148,30 @@ class TxconsulTests(PermissionChecks, RemoteTestCase):
         self.assertEqual([call[3] for call in self.subscriptions], [""])
 
     def test_consistent(self):
+        """A watch with C{consistent} gets a change without a subscription."""
         self.federate()
         self.assert_gets_change(self.watch("consistent"))
         self.assertEqual(self.subscriptions, [])
 
     def test_olderRelease(self):
+        """A watch gets a change without a subscription if the other datacenter runs txconsul 0.8.0."""
         self.announce(release=(0, 8, 0))
         self.federate()
         self.assert_gets_change(self.watch())
         self.assertEqual(self.subscriptions, [])
 
     def test_releaseWithTwoDigits(self):
-        """0.10.0 counts as later than 0.9.0, although it is earlier as text."""
+        """A subscription is used if the other datacenter runs 0.10.0, although that sorts before 0.9.0 as text."""
         self.announce(release=release_of("1.21.4:txconsul-0.10.0+ll"))
         self.federate()
         self.assert_gets_change(self.watch())
         self.assertEqual((len(self.subscriptions), self.queries()), (1, []))
 
     def test_noStreamingThere(self):
-        """Blocking queries are used after one attempt."""
+        """
+        If the other datacenter has streaming disabled, a watch still gets a change, and only one subscription is
+        attempted.
+        """
         self.federate(rpc={"enable_streaming": False})
         self.assert_gets_change(self.watch())
         self.assertEqual(len(self.subscriptions), 1)
@@ -196,7 +208,7 @@ class TxconsulTests(PermissionChecks, RemoteTestCase):
         self.assertEqual(self.queries(), [])
 
     def test_knownIndex(self):
-        """A watch with the subscription's index sends no query at all."""
+        """A watch with the subscription's current index gets a change without sending a filtered health query."""
         self.federate()
         waiting = self.request(f"index={index_of(self.get(''))}")
         self.cluster.advance(1)
@@ -215,13 +227,14 @@ class ConsulTests(PermissionChecks, RemoteTestCase):
         self.ignore_fields("Digest", "Packed")
 
     def test_missingEvent(self):
-        """A change whose event does not come is fetched."""
+        """A watch gets a change even if the other datacenter sends no event for it."""
         self.federate()
         waiting = self.watch()
         self.patch(_Subscriber, "send", lambda *_: iter(()))
         self.assert_gets_change(waiting)
 
     def test_olderVersion(self):
+        """A watch gets a change without a subscription if the other datacenter runs Consul 1.20.1."""
         self.announce(build=(1, 20, 1))
         self.federate()
         self.assert_gets_change(self.watch())
@@ -238,6 +251,9 @@ class OutageTests(RemoteTestCase):
         return self.watch(), server
 
     def test_silentServer(self):
+        """
+        If the subscribed server is paused, a watch gets a change within 4.2 seconds, without a query for instances.
+        """
         waiting, server = self.watch_at_follower()
         server.pause(8)
         self.assert_gets_change(waiting, 4.2)
@@ -245,12 +261,13 @@ class OutageTests(RemoteTestCase):
         self.cluster.advance(8)
 
     def test_serverWithoutLeader(self):
+        """If the subscribed server is cut off from the other servers, a watch gets a change within 19 seconds."""
         waiting, server = self.watch_at_follower()
         self.cluster.part([server.name], {"server1", "server2", "server3"} - {server.name})
         self.assert_gets_change(waiting, 19)
 
     def test_silentDatacenter(self):
-        """A watch fails when the datacenter is given up."""
+        """A watch fails with "no server responds" within about 11 seconds when the other datacenter is unreachable."""
         self.federate()
         waiting = self.watch()
         self.cluster.part(["server1"], ["dc2-server1"])
@@ -266,6 +283,10 @@ class OutageTests(RemoteTestCase):
         self.assertEqual((len(self.subscriptions), self.queries()), (1, []))
 
     def test_slowLink(self):
+        """
+        On a slow link between the datacenters, a watch gets a change from its first subscription, without a query for
+        instances.
+        """
         self.federate()
         waiting = self.watch()
         self.cluster.wire.limit(["server1"], ["dc2-server1"], 1000, 3.0)
@@ -274,6 +295,10 @@ class OutageTests(RemoteTestCase):
         self.assertEqual((len(self.subscriptions), self.queries()), (1, []))
 
     def test_forgottenConnection(self):
+        """
+        A watch gets a change within 6.5 seconds after the network has silently dropped the connection between the
+        datacenters.
+        """
         self.federate()
         waiting = self.watch()
         self.cluster.wire.forget(["dc2-server1"], ["server1"])
@@ -283,6 +308,7 @@ class OutageTests(RemoteTestCase):
 @slow
 class MeshGatewayTests(FederationTestCase):
     def test_throughGateways(self):
+        """Datacenters that are federated through mesh gateways subscribe without any direct connection between them."""
         self.prepare(1)
         self.federate()
         self.until(lambda: self.can_write("dc2", "dc1"))

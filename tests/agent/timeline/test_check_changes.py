@@ -22,7 +22,11 @@ class RouteTests(TimelineTestCase):
         return [finding["Title"] for finding in findings if finding["Problem"] == "flapping-check"]
 
     def test_changes(self):
-        """A registration is no change, nor is a write of the same status. The changes survive a restart."""
+        """
+        C{health/changes} lists a check's changes of status, newest first, and can be limited by service, node and
+        count. A registration or a repeated status is no change. The changes survive a restart, and are deleted with
+        their node.
+        """
         self.set_check("passing", "critical", "critical", "warning", "passing", pause=2)
         self.set_check("passing", "critical", service="")
         found = self.get("health/changes?service=WEB", "client1")
@@ -61,7 +65,10 @@ class RouteTests(TimelineTestCase):
 
 class HistoryTests(SynchronousTestCase):
     def test_flapping(self):
-        """After changes with these pauses, a check is flapping for so many seconds."""
+        """
+        A check is reported as flapping for the expected number of seconds after each series of changes. Each row of the
+        table has the pauses between the changes, and that number.
+        """
         table = [([1] * 4, 0), ([1] * 5, 60), ([10, 100, 10, 10, 10], 200), ([400, 1, 1, 1, 1], 600), ([181] * 20, 0)]
         for pauses, expected in table:
             history, now = CheckHistory(), 0

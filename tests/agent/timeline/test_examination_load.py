@@ -60,7 +60,7 @@ class PauseTests(SynchronousTestCase):
         return times
 
     def test_sameSign(self):
-        """While nothing changes, the pauses double."""
+        """While the same sign of trouble lasts, the pauses between examinations double."""
         self.assertEqual(self.examined_at(lambda now: ["sign"], 160), [10, 30, 70, 150])
 
     def test_changeAtLimit(self):
@@ -97,11 +97,11 @@ class FederationTests(TimelineTestCase):
         return [len(called[method]) for method in ("Status.Ping", "Catalog.NodeServices", "Operator.ReplicationState")]
 
     def test_unasked(self):
-        """One examination calls two datacenters."""
+        """An examination that no user has asked for calls only two of the three other datacenters."""
         self.assertEqual(self.called(25), [2, 2, 2])
 
     def test_asked(self):
-        """After a user's diagnosis it calls all, so that the timeline gets what the user has seen."""
+        """After a user has requested a diagnosis, the next examination calls all three other datacenters."""
         self.get("diagnosis")
         self.assertEqual(self.called(25), [3, 3, 3])
 
@@ -128,11 +128,11 @@ class TurnTests(SynchronousTestCase):
         return ["".join(sorted({*"abcd"} - self.turns.next_skipped([*"abcd"], failing))) for _ in range(3)]
 
     def test_inTurn(self):
-        """Each datacenter has its turn."""
+        """Each examination calls the next two of four datacenters, in rotation."""
         self.assertEqual(self.chosen(), ["ab", "cd", "ab"])
 
     def test_failing(self):
-        """One in which calls fail is called each time, and the others still have their turns."""
+        """A datacenter whose calls fail is called in each examination, and the others are called in rotation."""
         self.assertEqual(self.chosen({"d"}), ["ad", "bd", "cd"])
 
     def test_finding(self):
@@ -141,7 +141,7 @@ class TurnTests(SynchronousTestCase):
         self.assertEqual(self.chosen(), ["ad", "bd", "cd"])
 
     def test_removed(self):
-        """A removed datacenter takes no turn from the others."""
+        """When only two datacenters are left, neither of them is skipped."""
         self.turns.next_skipped([*"abcd"], ())
         self.assertEqual(self.turns.next_skipped([*"ab"], ()), frozenset())
 
@@ -158,7 +158,10 @@ class TurnTests(SynchronousTestCase):
         self.assertEqual(self.turns.complete([second], frozenset("b")), (second,))
 
     def test_gossip(self):
-        """A finding that gossip shows ends without a call."""
+        """
+        A C{failed-datacenter} finding, which comes from gossip, ends when it is no longer found, even if that
+        datacenter was not called.
+        """
         self.turns.complete([Finding(problem="failed-datacenter", datacenters=("a",))], frozenset())
         self.assertEqual(self.turns.complete([], frozenset("a")), ())
 

@@ -30,13 +30,16 @@ class RefusalTests(SynchronousTestCase):
         self.failureResultOf(refused, PermissionDenied)
 
     def test_outage(self):
-        """After another error, the other one's timeline is enough. Without that, the error says that none responded."""
+        """
+        If one server fails for lack of a leader, the other server's timeline is returned. If both fail, the error says
+        that no server has responded.
+        """
         timeline = self.successResultOf(self.collect(NoLeader(), succeed(ServerTimeline(node="other"))))
         self.assertEqual(timeline.servers, ("other",))
         failure = self.failureResultOf(self.collect(NoLeader(), fail(NoLeader())), Unavailable)
         self.assertIn("No server has responded", str(failure.value))
 
     def test_olderReleases(self):
-        """If all servers lack the method, there is no timeline."""
+        """If no server knows the RPC for timelines, the request fails with L{NotFound}."""
         unknown = RemoteError("rpc: can't find method Operator.Timeline")
         self.failureResultOf(self.collect(unknown, fail(unknown)), NotFound)

@@ -23,7 +23,10 @@ class ClusterTests(TimelineTestCase):
 
     @slow
     def test_outage(self):
-        """The failure of the leader and of a client, and their return, are recorded while no user looks."""
+        """
+        The failure and return of the leader and of a client agent appear in the same timeline at every server, and each
+        finding ends. A token sees only the nodes that it may read, and the anonymous token is refused.
+        """
         before, old = self.get("timeline"), self.cluster.leader()
         self.cluster.advance(40)
         for agent in (old, self.cluster["client2"]):
@@ -67,7 +70,10 @@ class ClusterTests(TimelineTestCase):
 
     @slow
     def test_without_leader(self):
-        """The last server responds. It counts the requests that fail."""
+        """
+        The only surviving server returns a timeline with the loss of the leader, a critical finding and the failed
+        requests.
+        """
         last = self.cluster.leader()
         for agent in self.cluster.servers:
             if agent is not last:
@@ -82,7 +88,10 @@ class ClusterTests(TimelineTestCase):
 
     @slow
     def test_client_report(self):
-        """The problem of a client agent is recorded from its start to its end, with no diagnosis."""
+        """
+        The timeline records when a client agent's token is refused and when that ends, although no user has requested a
+        diagnosis.
+        """
         client = self.cluster["client1"]
         for token in ("00000000-1111-4111-8111-000000000000", ROOT):
             ask(client, "PUT", "agent/token/agent", {"Token": token})
@@ -138,7 +147,10 @@ class ServerTests(TimelineTestCase):
         return self.cluster["server1"].agent.server.context.agent.timeline._recorder
 
     def test_floods(self):
-        """Many changes of checks and members replace only their own kind, and are few events."""
+        """
+        After 6,000 changes of checks and of members, each kind is truncated and shown as one event with a count. The
+        earlier election of the leader is still shown.
+        """
         self.start()
         now, history = self.recorder()._wall_ns(), self.cluster["server1"].agent.server.store.check_history
         check = HealthCheck(check_id="web", service_name="web", status="critical")
@@ -153,7 +165,7 @@ class ServerTests(TimelineTestCase):
         self.assertEqual(found["Truncated"], ["checks", "members"])
 
     def test_around_limit(self):
-        """No event is left out below the limit."""
+        """With C{limit=3}, the timeline shows every change of a check until there are three, and three after that."""
         self.start()
         for changes, status in enumerate(["passing", "critical"] * 3):
             self.set_check(status)
@@ -162,7 +174,10 @@ class ServerTests(TimelineTestCase):
             )
 
     def test_limit_and_age(self):
-        """Each group has its own limit. Events of more than a day ago are not shown."""
+        """
+        The parameter C{limit} applies to each kind of event separately, and may be at most 1000. C{HISTORY_ROWS_MAX}
+        also limits the changes of checks. Events of more than a day ago are not shown.
+        """
         self.start()
         self.set_check("passing", "critical", "passing", "critical")
         found = self.get("timeline?limit=2")
