@@ -64,7 +64,10 @@ class RequestTests(SynchronousTestCase):
         self.assertEqual(str(error), "Unexpected response code: 500 (rpc error making call: EOF)")
 
     def test_redirects(self) -> None:
-        """Redirects to the same agent are followed, but not without end."""
+        """
+        The client follows a redirect to the same agent, with the token and the body. A redirect is an error if the body
+        was a stream, if it leads to another host, or after ten redirects.
+        """
         moved = answer("moved", 301, Location="/v1/y?a=b")
         agent = FakeAgent({"GET /v1/x": moved, "GET /v1/y?a=b": answer("{}"), "PUT /v1/y?a=b": answer("true")})
         client = agent.connect(ClientSettings(token="t"))
@@ -82,7 +85,9 @@ class RequestTests(SynchronousTestCase):
         self.assertIn("stopped after 10 redirects", str(error))
 
     def test_index(self) -> None:
-        """X-Consul-Index is a number, or 0."""
+        """
+        The index of a response is the number in C{X-Consul-Index}, or 0 if that header is missing or not a number.
+        """
         self.assertEqual(answer(X_Consul_Index="17").index, 17)
         self.assertEqual((answer(X_Consul_Index="x").index, answer().index), (0, 0))
 
@@ -124,7 +129,10 @@ class SocketTests(ServedTestCase):
         return connect(ClientSettings(address=f"127.0.0.1:{listener.getsockname()[1]}"))
 
     def test_tcp(self) -> None:
-        """Requests and answers over TCP, whole, with a length, and in chunks."""
+        """
+        Over TCP, the client sends a body as bytes, as chunks, or as pieces with a given length. The response can be
+        read whole or in parts.
+        """
         server = self.serve(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         client = connect(ClientSettings(address=f"127.0.0.1:{server.server_port}"))
         found = client.call("GET", api_path("/v1", "é"), {"a": ""})
@@ -169,7 +177,9 @@ class SocketTests(ServedTestCase):
         self.assertEqual(client.call("PUT", "/v1/x").read(), b"ok")
 
     def test_pieces(self) -> None:
-        """A body can be read in pieces, and ended early."""
+        """
+        A piece of a response can be read before the rest arrives, and C{interrupt} ends a thread that waits for more.
+        """
         done = threading.Event()
 
         def talk(one: socket.socket) -> None:
@@ -196,7 +206,10 @@ class SocketTests(ServedTestCase):
             self.assertNotIn("secret", found)
 
     def test_unix(self) -> None:
-        """Requests over a socket file, whose errors call the host localhost."""
+        """
+        The client sends requests over a Unix socket. If the socket is missing, the error names it and the host
+        localhost.
+        """
         folder = TemporaryDirectory()  # not trial's own: a socket's path has at most 107 bytes
         self.addCleanup(folder.cleanup)
         name = os.path.join(folder.name, "http.sock")
@@ -346,7 +359,7 @@ class TLSTests(ServedTestCase):
         self.assertEqual(connect(settings).call("GET", "/v1/x").read(), b"GET /v1/x")
 
     def test_mistrust(self) -> None:
-        """An unknown authority or another name is an error, but not without verification."""
+        """A server certificate from an unknown CA or for another name is refused, unless verification is turned off."""
         address = self.https()
         self.assertIn(
             "tls: failed to verify certificate: x509: certificate signed by unknown authority",
@@ -359,7 +372,7 @@ class TLSTests(ServedTestCase):
         self.assertEqual(connect(self.settings(address, verify=False)).call("GET", "/v1/x").read(), b"GET /v1/x")
 
     def test_clientCertificate(self) -> None:
-        """A server that asks for a certificate gets it. Without one, the connection ends, also without an alert."""
+        """A request to a server that requires a client certificate succeeds with one, and fails without one."""
         address = self.https(wants_client=True)
         certificate, key = self.pairs["client"]
         settings = self.settings(address, ca_file=self.ca, client_cert=certificate, client_key=key)
@@ -371,7 +384,7 @@ class TLSTests(ServedTestCase):
         )
 
     def test_plainServer(self) -> None:
-        """A server without TLS and an unreachable one have different errors."""
+        """An HTTPS request to a server without TLS fails with an error that says that the server responded in HTTP."""
         server = self.serve(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
         found = self.failure(connect(self.settings(f"127.0.0.1:{server.server_port}", ca_file=self.ca)))
         self.assertTrue(found.endswith("http: server gave HTTP response to HTTPS client"), found)

@@ -62,19 +62,24 @@ class AllCommandsTests(SynchronousTestCase):
         self.assertEqual(tolerant, {name for name in FUNCTIONS if name.startswith(TOLERANT)})
 
     def test_refusedWord(self):
-        """The other commands refuse it before any request."""
+        """A command that is not listed as tolerant or unlimited refuses a surplus word before it sends any request."""
         for name, _, words in guarded():
             if name not in UNLIMITED and not name.startswith(TOLERANT):
                 self.assertRefused(" ".join([name, *words, "extra"]), "")
 
     def test_flagBehindWord(self):
-        """Each flag behind a surplus word is refused, and the corrected line has it."""
+        """
+        Each command refuses a flag that follows a surplus word, and suggests a command line with the flag in front.
+        """
         for name, flags, words in guarded():
             for flag in flags:
                 self.assertRefused(" ".join([name, *words, "extra", f"--{flag.name}=1"]), f"{name} --{flag.name}=")
 
     def test_false(self):
-        """Each spelling of false behind a boolean flag is refused, and the corrected line has it as the value."""
+        """
+        A boolean flag followed by a separate word such as C{false} or C{no} is refused, and the error suggests
+        C{-flag=false}.
+        """
         for name, flags, words in guarded():
             switches = [flag.name for flag in flags if flag.kind.boolean]
             for flag, false in [
@@ -109,7 +114,7 @@ class MessageTests(SynchronousTestCase):
             self.assertEqual(outcome.err.splitlines()[-1], f"    txconsul {meant}")
 
     def test_secrets(self):
-        """No message repeats a secret."""
+        """The error about a mistyped command line does not repeat a token, key or other secret from that line."""
         for line in (
             "members all -token s3cret",
             "members -token=s3cret all -wan",
@@ -139,7 +144,10 @@ class MessageTests(SynchronousTestCase):
             self.assertIn("must not be negative", run(f"acl {line}=-1h")[0].err)
 
     def test_valueLikeFlag(self):
-        """A value may start with a dash. Only the name of a flag gets a warning, and not behind two dashes."""
+        """
+        C{kv put} stores a value that starts with a dash. The command warns only if the value looks like one of its
+        flags and does not follow C{--}.
+        """
         for line, warns in {"a -5": False, "a -token=x": True, "-- a -token=x": False}.items():
             agent = FakeAgent({"PUT /v1/kv/a": answer("true")})
             outcome = invoke("kv", "put", *line.split(), agent=agent)
@@ -173,7 +181,9 @@ class MaintenanceTests(SynchronousTestCase):
         return outcome, any(request.method == "PUT" for request in agent.requests)
 
     def test_service(self):
-        """A service's name or ID is refused, and the corrected line has an ID."""
+        """
+        C{maint} refuses a service's name or ID right after C{-enable} or C{-disable}, and suggests C{-service=ID}.
+        """
         for line, meant in {
             "-enable web-2": "-enable -service=web-2\n",
             "-disable Web": "-disable -service=web-1\nThe other instances are: web-2\n",
@@ -184,7 +194,10 @@ class MaintenanceTests(SynchronousTestCase):
             self.assertTrue(outcome.err.endswith(f"txconsul maint {meant}"), outcome.err)
 
     def test_harmless(self):
-        """Another word, a word of the reason, and the service that -service names too get only a warning."""
+        """
+        C{maint -enable} only warns of a surplus word, and still sends its request, if the word is no service, follows
+        the reason, or names the service that C{-service} has selected.
+        """
         for line in ("-enable now", "-enable -reason upgrade web", "-service=web-1 -enable web"):
             outcome, is_switched = self.maint(line)
             self.assertTrue(is_switched and outcome.err.startswith("Warning: extra words"), line)
@@ -195,6 +208,8 @@ class MaintenanceTests(SynchronousTestCase):
         self.assertTrue(not is_switched and outcome.err.startswith("Warning: extra words"))
 
     def test_failedLookup(self):
-        """If the services cannot be read, the word gets only a warning."""
+        """
+        If C{maint -enable web} cannot read the agent's services, it warns of the surplus word and sends its request.
+        """
         outcome, is_switched = self.maint("-enable web", 500)
         self.assertTrue(is_switched and outcome.err.startswith("Warning: extra words"))

@@ -37,7 +37,7 @@ class OfferedTests(SynchronousTestCase):
         self.assertEqual(completions(f"txconsul {line}", {}, agent().connect), sorted(words), line)
 
     def test_commands(self) -> None:
-        """Commands, subcommands and flags that begin with what was typed."""
+        """Completion offers the commands, subcommands and flags that begin with the typed text."""
         self.check("cat", "catalog")
         self.check("catalog ", "datacenters", "nodes", "services")
         self.check("catalog n", "nodes")
@@ -53,7 +53,10 @@ class OfferedTests(SynchronousTestCase):
         self.assertEqual(completions("txconsul kv get shop/", {}, there.connect), ["shop/fine"])
 
     def test_names(self) -> None:
-        """Keys by folder, nodes and services, as arguments and as values of flags."""
+        """
+        Completion offers the agent's keys, one folder at a time, and its nodes and services, as arguments or flag
+        values.
+        """
         self.check("kv get sh", "shop/")
         self.check("kv get -recurse shop/", "shop/a:b", "shop/cart")
         self.check("force-leave ", "db-1", "web-1")
@@ -119,7 +122,10 @@ class InstallTests(SynchronousTestCase):
             return file.read()
 
     def test_once(self) -> None:
-        """What is added is added once, and removed without a trace."""
+        """
+        Installing completion sets up bash, zsh and fish, and a second install changes nothing. Uninstalling restores
+        the files as they were, and a second uninstall reports that nothing is installed.
+        """
         self.assertEqual(self.run_("-autocomplete-install").count("completion installed"), 3)
         first = self.read(".bashrc")
         self.assertIn(b"complete -o default -o nospace -C ", first)
@@ -142,7 +148,10 @@ class InstallTests(SynchronousTestCase):
         self.assertEqual(self.read(".bashrc"), current)
 
     def test_othersFile(self) -> None:
-        """A completion for fish that the user wrote stays; so does a link to a file."""
+        """
+        Installing and uninstalling completion keeps a fish file that the user wrote, and keeps C{.bashrc} a symbolic
+        link.
+        """
         os.makedirs(os.path.dirname(self.fish))
         with open(self.fish, "w") as file:
             file.write("complete -c txconsul\n")
@@ -155,7 +164,7 @@ class InstallTests(SynchronousTestCase):
         self.assertEqual(self.read("real"), self.files[".bashrc"])
 
     def test_nothing(self) -> None:
-        """Without a shell's file, nothing is made."""
+        """C{-autocomplete-install} fails and creates nothing if it finds no configuration file of a shell."""
         shutil.rmtree(self.home)
         self.assertIn("No file of a shell was found", self.run_("-autocomplete-install", 1))
         self.assertFalse(os.path.exists(self.home))

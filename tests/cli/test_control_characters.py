@@ -25,11 +25,13 @@ class EscapeTests(SynchronousTestCase):
             self.assertEqual(stream.getvalue(), shown + b"\n")
 
     def test_table(self):
-        """A cell cannot add a row, and its column is as wide as what is shown."""
+        """
+        A newline in a table's cell is printed as an escape sequence, and the column is as wide as the escaped text.
+        """
         self.assertEqual(table([["a\nb", "1"], ["c", "2"]]).splitlines(), [r"a\x0ab  1", "c       2"])
 
     def test_value(self):
-        """C{kv get} keeps each byte."""
+        """C{kv get} prints all 256 byte values of a key unescaped, also with C{-recurse}."""
         agent, value = ServedAgent(), bytes(range(256))
         agent.run("kv", "put", "a", "-", stdin=value)
         self.assertEqual(agent.run("kv", "get", "a").out, value + b"\n")

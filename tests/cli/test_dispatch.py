@@ -50,7 +50,10 @@ class NamingTests(SynchronousTestCase):
     """Which words are the command's name, and which its arguments."""
 
     def test_longestNameCounts(self) -> None:
-        """The longest name in the table is taken; what follows are arguments."""
+        """
+        The longest run of leading words that names a command selects it, and the other words are its arguments. The
+        test commands exit with the number of their arguments.
+        """
         self.assertEqual(status_of("probe", "deep", "deeper"), 0)
         self.assertEqual(status_of("probe", "deep", "other", "deeper"), 2)
         self.assertEqual(status_of("probe", "other", "deep", "x"), 3)
@@ -126,7 +129,7 @@ class HelpTests(SynchronousTestCase):
             self.assertIn("Subcommands:\n    ", outcome.err)
 
     def test_helpAnywhere(self) -> None:
-        """-h counts wherever it stands."""
+        """A help flag prints the command's help whether it stands before the name, after it, or after an argument."""
         for words in (["kv", "get", "-h"], ["-h", "kv", "get"], ["kv", "get", "key", "--help"]):
             outcome = invoke(*words)
             self.assertEqual((outcome.status, outcome.err), (0, ""))
@@ -163,7 +166,7 @@ class HelpTests(SynchronousTestCase):
             self.assertEqual(hint, meant and f'"{meant}"?', words)
 
     def test_sections(self) -> None:
-        """Flags about the agent stand before a command's own, each wrapped and sorted."""
+        """A command's help lists the HTTP API options, beginning with C{-ca-file}, before the command's own options."""
         lines = invoke("kv", "get", "-h").out.decode().splitlines()
         flags = [line for line in lines if line.startswith("  -")]
         agent, own = lines.index("HTTP API Options"), lines.index("Command Options")
@@ -173,7 +176,7 @@ class HelpTests(SynchronousTestCase):
         self.assertEqual(flags[0], "  -ca-file=<value>")
 
     def test_groupTableHasNoStatusOfItsOwn(self) -> None:
-        """SHOW_HELP is no exit status of a process."""
+        """The marker C{SHOW_HELP} is outside 0 to 255, so that it cannot be mistaken for an exit status."""
         self.assertNotIn(commands.SHOW_HELP, range(256))
 
 
@@ -192,7 +195,7 @@ class VersionTests(SynchronousTestCase):
         self.assertEqual(found["RPC"], {"Default": 2, "Min": 2, "Max": 3})
 
     def test_unknownFormat(self) -> None:
-        """Another format is an error."""
+        """C{version -format=yaml} exits with 1 and reports an unknown format."""
         outcome = invoke("version", "-format=yaml")
         self.assertEqual((outcome.status, outcome.err), (1, "Unknown format: yaml\n"))
 
@@ -201,7 +204,7 @@ class ProcessTests(SynchronousTestCase):
     """The program in a process of its own."""
 
     def test_importsAreFew(self) -> None:
-        """Commands do not import Twisted, nor TLS unless it is configured."""
+        """C{version} and C{kv get} without TLS import none of C{twisted}, C{ssl}, C{http} and C{msgspec}."""
         script = (
             "import sys; sys.argv = ['txconsul', *sys.argv[1:]]\n"
             "from txconsul.cli.main import run\n"

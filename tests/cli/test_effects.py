@@ -80,7 +80,10 @@ class OtherDatacenterTests(SynchronousTestCase):
         self.assertEqual(self.descriptions(token), {})
 
     def test_misplacedToken(self):
-        """A local token that an earlier release has put into the agent's datacenter is deleted by the same line."""
+        """
+        C{acl token delete -datacenter=dc2} also deletes a local token that is in the agent's own datacenter, given its
+        whole ID or the first eight characters.
+        """
         self.start()
         for length in (36, 8):
             token = self.token("create -local -service-identity=web")
@@ -88,7 +91,10 @@ class OtherDatacenterTests(SynchronousTestCase):
             self.assertEqual(self.descriptions(token), {})
 
     def test_shortPrefix(self):
-        """A short prefix that the named datacenter lacks deletes no local token of the agent's datacenter."""
+        """
+        C{acl token delete -datacenter=dc2} with only seven characters of an ID fails, and keeps the matching local
+        token of the agent's own datacenter.
+        """
         self.start()
         token = self.token("create -local -description=a -service-identity=web")
         outcome = self.terminal.run(f"acl token delete -datacenter=dc2 -accessor-id={token['AccessorID'][:7]}")
@@ -113,7 +119,7 @@ class OtherDatacenterTests(SynchronousTestCase):
         self.assertNotIn(self.cluster.leader("dc2"), (second, None))
 
     def test_usage(self):
-        """The counts are those of the named datacenter."""
+        """C{operator usage instances -datacenter=dc2} reports on dc2, and not on the agent's own datacenter."""
         self.start()
         text = self.terminal.output("operator usage instances -datacenter=dc2")
         self.assertEqual(("dc1" in text, "dc2" in text), (False, True))
@@ -160,7 +166,10 @@ class OneServerTests(SynchronousTestCase):
         self.assertEqual(self.terminal.output("intention check web db"), "Allowed\n")
 
     def test_adviceOfDenial(self):
-        """A service of the mesh advises C{intention create} only while that works."""
+        """
+        The explanation of a denied connection advises C{intention create} if that command made the destination's
+        intentions, and C{config write} once they were written as a config entry.
+        """
 
         def advice():
             target = "/v1/connect/intentions/match?by=destination&name=db"
@@ -187,12 +196,15 @@ class TokenPrefixTests(SynchronousTestCase):
         return [request.method for request in agent.requests]
 
     def test_notUnique(self):
-        """A token of the agent's datacenter is deleted only if exactly one matches."""
+        """
+        If the named datacenter has no token with the ID prefix, a deletion is sent only if exactly one token of the
+        agent's own datacenter has it.
+        """
         for ids in ([], ["ab1"], ["ab1", "ab2"]):
             self.assertEqual("DELETE" in self.methods(ids, "-datacenter=dc2"), len(ids) == 1, ids)
 
     def test_withoutDatacenter(self):
-        """Without C{-datacenter}, there is no second search."""
+        """Without C{-datacenter}, C{acl token delete} lists the tokens only once when no ID has the prefix."""
         self.assertEqual(self.methods([]), ["GET"])
 
 
@@ -207,7 +219,7 @@ class UnknownExpiryTests(SynchronousTestCase):
         return invoke("kv", "export", agent=FakeAgent(answers))
 
     def test_consul(self):
-        """An agent of Consul causes no warning."""
+        """C{kv export} prints no warning if the agent lacks the route that lists expiry times, as Consul does."""
         self.assertEqual(self.export(404).err, "")
 
     def test_consulServers(self):
@@ -215,7 +227,9 @@ class UnknownExpiryTests(SynchronousTestCase):
         self.assertEqual(self.export(500, "The servers run Consul, which has no pages of keys").err, "")
 
     def test_error(self):
-        """Another error causes a warning, and the export succeeds."""
+        """
+        If the request for expiry times fails with a 500, C{kv export} succeeds and warns that the expiry is not known.
+        """
         outcome = self.export(500)
         self.assertEqual((outcome.status, "not known whether" in outcome.err), (0, True))
 
@@ -223,7 +237,10 @@ class UnknownExpiryTests(SynchronousTestCase):
 @slow
 class LostServerTests(SynchronousTestCase):
     def test_restart(self):
-        """With ACLs, no token allows C{force-leave} before a bootstrap. The restart that the log advises works."""
+        """
+        Three new servers that replace the lost servers of a cluster with ACLs elect no leader, and C{force-leave} of an
+        old server fails. After a restart of the first new server, they elect a leader.
+        """
         cluster = self.enterContext(MemoryCluster(2, 1, configuration={"acl": ACL}))
         cluster.advance(20)
         cluster["server1"].kill()

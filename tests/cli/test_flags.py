@@ -281,7 +281,10 @@ class FlagTests(SynchronousTestCase):
         return status, out.getvalue(), re.sub(rb"[-\dT:.]+Z ", b"", err.getvalue()), list(self.effects), files
 
     def test_eachHasEffect(self):
-        """An example without one of its flags does something else, and so does one with a flag for HTTP."""
+        """
+        Removing any flag from an example command line changes its output, requests or other effects. Adding any of the
+        command's HTTP flags changes them too.
+        """
         wrong, seen = [], set()
         for name, arguments in examples():
             whole = self.outcome(name, arguments)
@@ -298,7 +301,10 @@ class FlagTests(SynchronousTestCase):
         self.assertFalse(wrong, "\n" + "\n".join(wrong))
 
     def test_datacenter(self):
-        """With C{-datacenter}, all requests for servers name it. A command for the agent's own data warns."""
+        """
+        With C{-datacenter}, a command either names that datacenter in all its requests for servers, or warns that the
+        flag is ignored, but never both.
+        """
         wrong = []
         for name, arguments in examples():
             if any(flag.name == "datacenter" for flag in FLAGS[name]) and "-type=oidc" not in arguments:

@@ -46,7 +46,7 @@ class AlignTests(SynchronousTestCase):
 
     @given(st.text("ab\t\n", max_size=40))
     def test_keepsText(self, text: str) -> None:
-        """Nothing but tabs is replaced, and cells of a column begin at the same place."""
+        """Aligning columns only replaces tabs by spaces: all other characters and the number of lines stay the same."""
         shown = align(text.encode(), padding=2).decode()
         self.assertEqual(shown.replace(" ", ""), text.replace("\t", ""))
         self.assertEqual(shown.count("\n"), text.count("\n"))

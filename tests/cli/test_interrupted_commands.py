@@ -127,7 +127,7 @@ class InterruptionTests(SynchronousTestCase):
 
     @slow
     def test_lasting(self):
-        """An interruption that lasts gives the status 1, and a line with its cause."""
+        """Each listed command exits with 1 and prints the cause if one of its requests keeps failing."""
         wrong = []
         for row in TABLE:
             for name, (interrupt, cause) in INTERRUPTIONS.items():

@@ -39,7 +39,9 @@ class InterruptingTests(SynchronousTestCase):
     """See L{interruptible}."""
 
     def test_inADestructor(self) -> None:
-        """A signal during a destructor is raised later, and once."""
+        """
+        A SIGTERM that arrives in a destructor still raises L{Interrupted}, and the old handler is restored afterwards.
+        """
         before = signal.getsignal(signal.SIGTERM)
         with interruptible():
             caught = self.assertRaises(Interrupted, self.end)

@@ -81,7 +81,7 @@ def run(line, agent, format="json"):
 
 class TableTests(SynchronousTestCase):
     def test_eachReadingCommand(self):
-        """A command has the one flag, unless it changes something or is a listed exception."""
+        """Each command has the shared C{-format} flag, unless it changes something or is listed in C{EXCEPTIONS}."""
         lacking = [
             " ".join(name)
             for name, row in COMMANDS.items()
@@ -118,7 +118,7 @@ class ServerTests(SynchronousTestCase):
         return json.loads(run(line, self).out)
 
     def test_likeTheAPI(self):
-        """The document equals the response of the API."""
+        """With C{-format=json}, each listed command prints the same JSON as the matching route of the HTTP API."""
         for line, path in LIKE_THE_API.items():
             self.assertEqual(self.document(line), self.ask("GET", path).json(), line)
 
@@ -128,12 +128,12 @@ class ServerTests(SynchronousTestCase):
             self.assertEqual(self.document(line), [], line)
 
     def test_statuses(self):
-        """The exit status is the same as with text."""
+        """A command has the same exit status with C{-format=json} as with C{-format=pretty}."""
         for line in [*LIKE_THE_API, *EMPTY, *OTHERS, "kv get|none", "intention get|a b"]:
             self.assertEqual(run(line, self).status, run(line, self, "pretty").status, line)
 
     def test_unknownFormat(self):
-        """Another format is an error. For C{intention check}, its status is not that of a denial."""
+        """C{-format=yaml} prints nothing on standard output and exits with 1, or with 2 for C{intention check}."""
         for line in [*LIKE_THE_API, *EMPTY, *OTHERS]:
             outcome = run(line, self, "yaml")
             self.assertEqual((outcome.status, outcome.out), (2 if "intention check" in line else 1, b""), line)
@@ -160,7 +160,9 @@ class ServerTests(SynchronousTestCase):
         self.assertEqual(self.document("info")["raft"]["state"], "Leader")
 
     def test_rtt(self):
-        """The estimate is in nanoseconds. The second node is that of the agent."""
+        """
+        C{rtt -format=json} prints the estimate in nanoseconds, with the agent's own node as the default destination.
+        """
         expected = {"Source": "server1", "Destination": "server1", "RTT": 2_000_000, "WAN": False}
         self.assertEqual(self.document("rtt|server1"), expected)
 
@@ -170,7 +172,9 @@ class ServerTests(SynchronousTestCase):
         self.assertEqual([name for name in pool if name.endswith("Keys")], ["PrimaryKeys"])
 
     def test_usage(self):
-        """C{-connect} and C{-billable} each choose their part of the counts."""
+        """
+        In the JSON of C{operator usage instances}, C{-connect} keeps only the mesh counts, and C{-billable} all others.
+        """
         whole, mesh, billable = (
             set(self.document(f"operator usage instances|{flag}")["Usage"]["dc1"])
             for flag in ("", "-connect", "-billable")

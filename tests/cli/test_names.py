@@ -53,7 +53,10 @@ class KeyTests(NamesTestCase):
         return found
 
     def test_eachItsOwn(self) -> None:
-        """A key is written, read and deleted, and no other key changes."""
+        """
+        Keys that differ only in slashes, spaces or escapes are each written, read and deleted without affecting the
+        others.
+        """
         for key in KEYS:
             self.done("kv", "put", key, f"of {key}")
         self.assertEqual(sorted(self.keys()), sorted(KEYS))
@@ -111,7 +114,10 @@ class ServiceTests(NamesTestCase):
             self.assertEqual(self.agent.asking.get("/v1/agent/checks"), {})
 
     def test_unknown(self) -> None:
-        """An unknown ID deregisters nothing."""
+        """
+        C{services deregister} with an ID that differs from a service's only in slashes or dot segments fails, and the
+        service stays.
+        """
         body = json.dumps({"ID": "A/B", "Name": "web"}).encode()
         self.agent.asking.ask("PUT", "/v1/agent/service/register", body)
         for id in ("A//B", "A/./B", "A/C/../B", "/A/B", "A/B/"):

@@ -30,7 +30,10 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual(self.read("-http-addr="), ClientSettings())
 
     def test_addresses(self) -> None:
-        """An address is host and port, a URL with a path before every request's, or a socket."""
+        """
+        The agent's address may be a host and port, a URL with an optional path prefix, or a Unix socket. C{-http-addr}
+        overrides C{CONSUL_HTTP_ADDR}.
+        """
         for text, scheme, address, prefix, unix in (
             ("host:1", "http", "host:1", "", False),
             ("http://host:1", "http", "host:1", "", False),
@@ -45,7 +48,7 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual(self.read("-http-addr=a:1", CONSUL_HTTP_ADDR="b:2").address, "a:1")
 
     def test_unknownScheme(self) -> None:
-        """Another scheme is refused."""
+        """An agent address with the scheme C{ftp} is refused, and the error names the scheme."""
         error = self.assertRaises(BadSettings, self.read, "-http-addr=ftp://x")
         self.assertEqual(str(error), "Unknown protocol scheme: ftp")
 
@@ -60,7 +63,9 @@ class SettingsTests(SynchronousTestCase):
         )
 
     def test_verify(self) -> None:
-        """Only a false value turns the verification off."""
+        """
+        C{CONSUL_HTTP_SSL_VERIFY=false} turns TLS verification off. An invalid value leaves it on and causes a warning.
+        """
         self.assertFalse(self.read(CONSUL_HTTP_SSL_VERIFY="false").verify)
         self.assertTrue(self.read(CONSUL_HTTP_SSL_VERIFY="nope").verify)
         self.assertEqual(len(self.warnings), 1)
@@ -86,7 +91,10 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual(self.read(CONSUL_HTTP_AUTH="me").auth, ("me", ""))
 
     def test_tls(self) -> None:
-        """Files and the expected name, from flags and from the environment; a port behind the name is dropped."""
+        """
+        The TLS files and the server name are read from flags or from variables. A port after the server name is
+        dropped.
+        """
         names = ("ca_file", "ca_path", "client_cert", "client_key", "server_name")
         flags = ("ca-file", "ca-path", "client-cert", "client-key", "tls-server-name")
         variables = ("CACERT", "CAPATH", "CLIENT_CERT", "CLIENT_KEY", "TLS_SERVER_NAME")

@@ -37,7 +37,9 @@ class TextTests(SynchronousTestCase):
         return [(one.target, body) for one, body in zip(agent.requests, agent.bodies, strict=True)], outcome.err
 
     def test_accepted(self) -> None:
-        """The request is the same for each encoding and line end."""
+        """
+        A command sends the same request for a file in plain UTF-8, with a byte order mark, in UTF-16, or with CRLF.
+        """
         for command, request, text in self.COMMANDS:
             wanted, _ = self.run_(command, request, text.encode())
             self.assertIn("Jos", json.dumps([(target, body.decode()) for target, body in wanted]))

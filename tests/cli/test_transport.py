@@ -30,7 +30,11 @@ class RequestTests(SynchronousTestCase):
 
 class ProxyHintTests(SynchronousTestCase):
     def test_table(self):
-        """The error names the variable only if Consul's command would have used it."""
+        """
+        The hint about an ignored proxy names C{HTTP_PROXY} or C{HTTPS_PROXY} only if that variable applies to the
+        agent's scheme and address. There is no hint for C{NO_PROXY} hosts, the default address, sockets or invalid
+        ports.
+        """
         far, proxy = ClientSettings(address="agent.example:8500"), {"HTTP_PROXY": "proxy.example:3128"}
         for settings, environment, name in (
             (far, proxy, "HTTP_PROXY"),

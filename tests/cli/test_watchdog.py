@@ -21,7 +21,10 @@ class WatchdogTests(ServedTestCase):
         self.patch(watchdog, "QUIET_SECONDS", 0.01)
 
     def test_paused(self) -> None:
-        """The system accepts the connections of a paused process, which reads nothing."""
+        """
+        A request to an agent that accepts connections but reads nothing fails with "the agent does not respond". For a
+        write, the error adds that the agent may still carry it out.
+        """
         self.patch(watchdog, "PROBE_SECONDS", 0.01)
         listener = socket.create_server(("127.0.0.1", 0))
         self.addCleanup(listener.close)
@@ -44,7 +47,9 @@ class WatchdogTests(ServedTestCase):
             self.assertIsNotNone(watched.session_reused)  # it is None once the socket has dropped TLS
 
     def test_slow(self) -> None:
-        """A request waits for as long as the agent responds to others. The token is not sent with these."""
+        """
+        A slow request succeeds while the agent responds to the watchdog's C{OPTIONS} probes, which carry no token.
+        """
         probes = threading.Semaphore(0)
         tokens = []
 

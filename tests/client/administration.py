@@ -19,7 +19,10 @@ class AdministrationMixin:
     """A test case has C{client} with the token C{root}, C{client_with(token)}, and C{result} to wait for a call."""
 
     def test_aclObjects(self: Any) -> None:
-        """Each kind is created, listed, changed and deleted. An unknown caller is never told that one is absent."""
+        """
+        ACL policies, roles and tokens can be created, listed, updated and deleted, and deleting one twice is no error.
+        A client with an unknown token is refused when it reads or deletes one.
+        """
         do, acl, stranger = self.result, self.client.acl, self.client_with("unknown").acl
         grants = {
             "policies": ["shop"],
@@ -76,7 +79,10 @@ class AdministrationMixin:
         self.assertRaises(Refused, lambda: do(acl.tokens.get_self()))
 
     def test_config(self: Any) -> None:
-        """What is read can be written back, unless it has changed."""
+        """
+        A config entry of each kind can be written, read, written back and deleted. A write or deletion with an outdated
+        C{cas} index returns false.
+        """
         do, config = self.result, self.client.config
         for kind, name, fields in (
             ("service-defaults", "web", {"Protocol": "http"}),
@@ -126,7 +132,11 @@ class AdministrationMixin:
         self.assertEqual(do(client.kv.get("a")).text, "1")
 
     def test_report(self: Any) -> None:
-        """A report is the status of the first check, also one before the start. The second check has its own."""
+        """
+        C{report} sets the status and output of a registration's first check, even if called before the registration
+        opens, and leaves the second check alone. An unknown status is refused, and a report after closing registers
+        nothing.
+        """
         do = self.result
 
         def checks() -> list[tuple[str, str]]:

@@ -48,7 +48,10 @@ class AdministrationTests(AdministrationMixin, ClientTestCase):
             self.assertEqual(json.loads(sent[-1]), fields | new)
 
     def test_badResponses(self) -> None:
-        """A part of an archive is no snapshot, and JSON of another form is an error of the client."""
+        """
+        C{snapshot.save} and C{tokens.get} raise L{ClientError} for an empty or truncated body, or JSON of the wrong
+        form.
+        """
         archive = self.result(self.client.snapshot.save())
         for data in (b"", archive[:-1], archive[:-8] + b"connection reset", b'{"AccessorID": 1}', b"[1]"):
             self.respond_with(data)

@@ -38,7 +38,10 @@ class ArgumentTests(SynchronousTestCase):
                 self.assertIn(message, str(self.assertRaises(TypeError, call, client)))
 
     def test_alsoRight(self) -> None:
-        """What Python programmers pass in place of a type is accepted, and an iterator is not used up."""
+        """
+        The type check accepts an int for a float, a bytearray for bytes, None for a default, and an iterator for a
+        sequence, without using it up. A C{Path} as C{ca_file} passes too, and fails only because the file is missing.
+        """
 
         @checked
         def function(seconds: float, data: bytes, tags: Sequence[str], token: str = "") -> object:
@@ -49,7 +52,10 @@ class ArgumentTests(SynchronousTestCase):
         self.assertRaises(ValueError, Client, NOWHERE, ca_file=Path("/nowhere.pem"), environment={})
 
     def test_wrongStatement(self) -> None:
-        """The error says which statement goes with which client."""
+        """
+        Using C{with} or C{for} on the asynchronous client, or C{async for} on the blocking one, raises a L{TypeError}
+        that names the right statement.
+        """
         client, blocking = Client(NOWHERE, environment={}), BlockingClient(NOWHERE, environment={})
         self.assertIn("use `async with`", str(self.assertRaises(TypeError, client.lock("jobs").__enter__)))
         self.assertIn("use `async for`", str(self.assertRaises(TypeError, iter, client.kv.watch("a"))))
@@ -60,7 +66,7 @@ class PackageTests(SynchronousTestCase):
     """Names and errors."""
 
     def test_names(self) -> None:
-        """Each name in the table can be imported, and type checkers see it."""
+        """Each name that C{txconsul.client} loads lazily can be imported, and is re-exported for type checkers."""
         source = Path(txconsul.client.__file__).read_text()
         for name in txconsul.client._MODULES:
             self.assertEqual(getattr(txconsul.client, name).__name__, name)

@@ -23,7 +23,9 @@ class RecipeTests(CancellationTestCase):
 
     @slow
     def test_lock(self) -> None:
-        """A free lock."""
+        """
+        Cancelling a program at any point while it acquires, holds or releases a lock leaves no session and a free lock.
+        """
 
         async def hold() -> None:
             async with self.client.lock("jobs"):
@@ -33,7 +35,7 @@ class RecipeTests(CancellationTestCase):
 
     @slow
     def test_contendedLock(self) -> None:
-        """A lock for which the program first waits."""
+        """Cancelling a program at any point while it waits for another's lock leaves no session and a free lock."""
 
         async def acquire() -> None:
             async with self.client.lock("jobs"):
@@ -49,11 +51,11 @@ class RecipeTests(CancellationTestCase):
 
     @slow
     def test_election(self) -> None:
-        """A candidate."""
+        """Cancelling a candidate at any point of an election leaves no session and a free lock."""
         self.cancel_everywhere(lambda: self.client.election("jobs").run(self.work), self.lock_is_free)
 
     def test_session(self) -> None:
-        """A session exists only if its creator has got its ID."""
+        """Whenever C{sessions.create} is cancelled, only the sessions whose IDs the caller has received remain."""
         known: list[str] = []
 
         async def create() -> None:
@@ -62,7 +64,7 @@ class RecipeTests(CancellationTestCase):
         self.cancel_everywhere(create, lambda: self.assertCountEqual(self.sessions(), known))
 
     def test_registration(self) -> None:
-        """An instance is not left at the agent."""
+        """Cancelling a C{services.registered} block at any point leaves no service registered at the agent."""
 
         async def serve() -> None:
             async with self.client.services.registered("web", 80, drain=0.01):
@@ -72,7 +74,7 @@ class RecipeTests(CancellationTestCase):
         self.cancel_everywhere(serve, lambda: self.assertEqual(agent.ask("GET", "/v1/agent/services").json(), {}))
 
     def test_watch(self) -> None:
-        """A watch that waits for its first and its second value."""
+        """A watch of a key can be cancelled at any point while it waits for its first or its second value."""
         numbers = count()
 
         async def watch() -> None:

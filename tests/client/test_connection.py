@@ -28,7 +28,10 @@ class FailoverTests(ClientTestCase):
         self.server = self.cluster["server1"]
 
     def test_refusedConnection(self) -> None:
-        """A write that was never sent goes to the next agent. Without any, the error names all."""
+        """
+        If the first agent refuses the connection, a write goes to the second. If both do, the error names both
+        addresses.
+        """
         self.first.kill()
         self.assertTrue(self.result(self.client.kv.put("colour", "blue"), 1))
         self.second.kill()
@@ -36,7 +39,7 @@ class FailoverTests(ClientTestCase):
         self.assertRegex(str(error), f"{self.second.address}:8500.*; .*{self.first.address}:8500")
 
     def test_hostWithoutPower(self) -> None:
-        """A connection that is not accepted is given up early."""
+        """If the first agent's host is silent, a write succeeds at the second agent before the 5 s timeout is over."""
         self.first.kill(silent=True)
         self.assertTrue(self.result(self.client.kv.put("colour", "blue"), 3.5))
 
@@ -66,7 +69,10 @@ class FailoverTests(ClientTestCase):
         self.assertEqual([self.successResultOf(read) for read in reads], [None] * 40)
 
     def test_staysAwayAfterOtherError(self) -> None:
-        """The client does not return to an agent that has a leader, but fails a write for a reason of its own."""
+        """
+        After a write fails at the first agent because of a critical check there, the client uses the second agent, even
+        five seconds later.
+        """
         for agent, status in ((self.first, "critical"), (self.second, "passing")):
             agent.ask("PUT", "/v1/agent/check/register", {"Name": "disk", "TTL": "1h", "Status": status})
         create = partial(self.client.request, "PUT", "/v1/session/create", body=b'{"NodeChecks": ["disk"]}')
@@ -75,7 +81,7 @@ class FailoverTests(ClientTestCase):
         self.assertEqual(self.result(create()).status, 200)
 
     def test_watch(self) -> None:
-        """A watch leaves an agent that has silently gone within seconds."""
+        """If a watch's agent dies silently, the watch gets the next value from the other agent within 11 seconds."""
         watch = self.client.kv.watch("colour")
         self.result(anext(watch))
         following = anext(watch)
@@ -96,7 +102,10 @@ class FailoverTests(ClientTestCase):
         self.assertEqual(self.server.ask("GET", "/v1/session/list").json(), [])
 
     def test_services(self) -> None:
-        """An instance is never registered at the second agent: it would get that node's address."""
+        """
+        While the first agent is down, discovery works, but a registration fails instead of going to the second agent,
+        where the instance would get the wrong node's address.
+        """
         self.first.kill()
         self.assertEqual(self.result(self.client.services.healthy("web")), [])
         self.assertRaises(Unreachable, self.result, self.client.services.register("web", 80))
@@ -199,7 +208,10 @@ class QueueTests(ClientTestCase):
     """A program has more requests than connections, and a timeout of five seconds."""
 
     def test_hangingAgent(self) -> None:
-        """All fail within the timeout. Those that found no connection were not sent."""
+        """
+        If the agent hangs, all 50 writes fail within the timeout. The 34 that got none of the 16 connections are marked
+        as not sent.
+        """
         self.result(self.client.kv.get("colour"))
         self.cluster["server1"].pause(60)
         writes = [self.client.kv.put(f"key{number}", "1") for number in range(50)]
@@ -220,7 +232,9 @@ class QueueTests(ClientTestCase):
             self.failureResultOf(read, Unreachable)
 
     def test_movingQueue(self) -> None:
-        """None fails while the others succeed, although the last one waits longer than the timeout."""
+        """
+        Queued writes all succeed while the agent keeps responding, although the last one waits longer than the timeout.
+        """
         self.cluster["server1"].disk.sync_seconds = lambda: 1.5
         writes = [self.client.kv.put(f"key{number}", "1") for number in range(80)]
         self.cluster.advance(6)
@@ -286,7 +300,10 @@ class WatchTests(ClientTestCase):
             self.result(waiting, 10)
 
     def test_close(self) -> None:
-        """Watches end, also those that do not wait now. A wait for a lock fails. The client can be used again."""
+        """
+        Closing the client ends its waiting and idle watches, fails a wait for a lock with L{Closed}, and closes its
+        connections. The client can be used again afterwards.
+        """
         held = Program(self.cluster, "other").client.lock("jobs")
         self.result(held.__aenter__())
         idle = self.client.kv.watch("idle")

@@ -58,7 +58,7 @@ class StreamTests(DataPlaneTestCase):
         self.assertEqual(paths, [])
 
     def test_oneConnection(self):
-        """All that a process serves and calls with one token shares a stream."""
+        """A process that serves and calls two services with one token has only one stream to the agent."""
         self.tokens = dict.fromkeys(("db", "web", "cache"), self.agent.configuration["acl"]["tokens"]["agent"])
         self.serve()
         self.serve("cache", 8444)
@@ -67,7 +67,10 @@ class StreamTests(DataPlaneTestCase):
         self.assertEqual(self.streams(), 1)
 
     def test_certificateAskedForLater(self):
-        """The refusal of a stream that names no certificate yet is no refusal of the token."""
+        """
+        An endpoint that subscribes to its target before it asks for its certificate connects, and logs no refusal of
+        the token.
+        """
         self.serve()
         endpoint = self.endpoint()
         subscriber = endpoint._subscriber
@@ -95,17 +98,20 @@ class StreamTests(DataPlaneTestCase):
         self.assertEqual([(one.value, "Permission denied" in one.problem) for one in others], [(None, True)] * 3)
 
     def test_invalidRequests(self):
+        """The agent responds with 400 to no subscriptions, to one of an unknown kind, and to more than the maximum."""
         leaf = {"Kind": "leaf", "Name": "web"}
         for subscriptions in ([], [leaf, {"Kind": "keys", "Name": "a"}], [leaf] * (SUBSCRIPTIONS_MAX + 1)):
             self.ask("POST", "txconsul/mesh/subscribe", {"Subscriptions": subscriptions}, status=400)
 
     def test_fork(self):
+        """After a fork, seen as a new process ID, a connection gets a new data plane instead of the parent's."""
         connection = self.client("web")._connection
         parents = data_plane(connection)
         self.patch(os, "getpid", lambda: 0)
         self.assertIsNot(data_plane(connection), parents)
 
     def test_unused(self):
+        """The stream to the agent stays open while unused, and is closed once C{UNUSED_SECONDS} have passed."""
         self.assertNoConnection("no healthy instance")
         self.cluster.advance(UNUSED_SECONDS - 20)
         self.assertEqual(self.streams(), 1)
@@ -113,13 +119,17 @@ class StreamTests(DataPlaneTestCase):
         self.assertEqual(self.streams(), 0)
 
     def test_closedClient(self):
+        """Closing the client closes its stream to the agent."""
         self.assertNoConnection("no healthy instance", endpoint := self.endpoint())
         self.cluster.result(endpoint._client.close())
         self.cluster.advance(1)
         self.assertEqual(self.streams(), 0)
 
     def test_withoutAgent(self):
-        """Servers and callers go on, log that once, and then learn of changes again."""
+        """
+        While the agent is down, connections in the mesh still work, and the server and the caller each log the outage
+        once. After the agent's restart, a new intention that denies the caller takes effect.
+        """
         self.serve()
         self.assertWorks(endpoint := self.endpoint())
         self.agent.kill()
@@ -132,7 +142,10 @@ class StreamTests(DataPlaneTestCase):
         self.assertRefused("the intention web => db denies it", endpoint)
 
     def test_certificateEnds(self):
-        """A server then closes connections before their handshake, and a caller makes none."""
+        """
+        While the agent is down, connections fail once the server's certificate has expired. If the caller's own has
+        expired, the error says so.
+        """
         port, _ = self.serve()
         self.assertWorks(endpoint := self.endpoint())
         self.agent.kill()
@@ -142,6 +155,7 @@ class StreamTests(DataPlaneTestCase):
         self.assertNoConnection("the certificate of web has ended, and the agent is away", endpoint)
 
     def test_callersTokenRefused(self):
+        """After the caller's token is deleted, its new connections fail with "ACL not found"."""
         self.serve()
         self.assertWorks(endpoint := self.endpoint())
         self.delete_token("web")
@@ -217,7 +231,10 @@ class TokenFileTestCase(DataPlaneTestCase):
 
 class TokenFileMixin:
     def test_oldTokenDeleted(self):
-        """Neither a server nor a caller is without its values at any time."""
+        """
+        If a token file is replaced and the old token deleted, connections still work, and neither the server nor the
+        caller loses a subscribed value at any time.
+        """
         withdrawn = self.record_withdrawals()
         for service in self.files:
             self.ask("DELETE", self.replace_file(service))
@@ -226,6 +243,9 @@ class TokenFileMixin:
         self.assertEqual(withdrawn, [])
 
     def test_unchangedFile(self):
+        """
+        If the caller's token is deleted and its token file is not replaced, connections fail with "ACL not found".
+        """
         self.delete_token("web")
         self.cluster.advance(35)
         self.assertNoConnection("ACL not found", self.caller)
@@ -234,7 +254,7 @@ class TokenFileMixin:
 @slow
 class TokenFileTests(TokenFileMixin, TokenFileTestCase):
     def test_replacedAfterRefusal(self):
-        """A server that has stopped finds the new token by itself."""
+        """A server whose token was deleted accepts connections again soon after a new token is written to its file."""
         self.without_timer.restore()
         self.files["cache"] = file = Path(self.mktemp())
         file.write_text(self.token("cache"))
@@ -246,12 +266,16 @@ class TokenFileTests(TokenFileMixin, TokenFileTestCase):
         self.assertWorks(self.endpoint("cache"))
 
     def test_newTokenRefusedToo(self):
+        """If the caller's token is deleted and its file has an unknown token, connections fail with "ACL not found"."""
         self.files["web"].write_text("unknown")
         self.delete_token("web")
         self.cluster.advance(35)
         self.assertNoConnection("ACL not found", self.caller)
 
     def test_replacedWhileStreamOpens(self):
+        """
+        If an unknown token in the file is replaced while the stream is being opened, no subscribed value is withdrawn.
+        """
         withdrawn, open_lines = self.record_withdrawals(), Connection.open_lines
 
         def replace_and_open(*arguments):
@@ -264,7 +288,10 @@ class TokenFileTests(TokenFileMixin, TokenFileTestCase):
         self.assertEqual(withdrawn, [])
 
     def test_oldTokenSeesNoInstances(self):
-        """A list from which all instances were filtered counts as a refusal."""
+        """
+        A caller switches to the new token in its file when ACLs hide all instances from the old one, and still
+        connects.
+        """
         caller = self.endpoint(consistency="consistent")
         self.ask("PUT", "acl/policy", {"Name": "no-nodes", "Rules": 'service_prefix "" { policy = "write" }'})
         self.ask("PUT", self.replace_file("web"), {"Policies": [{"Name": "no-nodes"}]})
@@ -291,11 +318,13 @@ class ClosingMixin:
         return [caller.is_lost for caller in callers]
 
     def test_denied(self):
+        """A new intention that denies C{web} closes the open connection of C{web}, but not that of C{api}."""
         callers = self.open_connections()
         self.write("service-intentions", "*", Sources=[{"Name": "web", "Action": "deny"}])
         self.assertEqual(self.lost_after(callers), [True, False])
 
     def test_allowDeleted(self):
+        """Deleting the intention that allows C{api} closes the open connection of C{api}, but not that of C{web}."""
         callers = self.open_connections()
         self.ask("DELETE", "config/service-intentions/db")
         self.assertEqual(self.lost_after(callers), [False, True])
@@ -304,6 +333,7 @@ class ClosingMixin:
 @slow
 class ClosingTests(ClosingMixin, DataPlaneTestCase):
     def test_createdAgain(self):
+        """An open connection stays if the intention that allows it is deleted and created again within 0.3 seconds."""
         callers = self.open_connections()
         self.ask("DELETE", "config/service-intentions/db")
         self.cluster.advance(0.3)
@@ -311,6 +341,7 @@ class ClosingTests(ClosingMixin, DataPlaneTestCase):
         self.assertEqual(self.lost_after(callers), [False, False])
 
     def test_restartsWithoutStoredData(self):
+        """Open connections stay if the servers are down and the agent restarts without its cached data."""
         callers = self.open_connections()
         for agent in self.cluster.agents.values():
             agent.kill()
@@ -319,6 +350,7 @@ class ClosingTests(ClosingMixin, DataPlaneTestCase):
         self.assertEqual(self.lost_after(callers, 40), [False, False])
 
     def test_olderStoredIntentions(self):
+        """Open connections stay if a restarted agent first sends an older, empty list of intentions from its cache."""
         callers, read = self.open_connections(), SubscriptionReader.read
 
         async def read_stored(reader, wanted, min_index):
@@ -339,7 +371,10 @@ class OlderAgentTests(ClosingMixin, DataPlaneTestCase):
     settings = WITHOUT_STREAMS
 
     def test_failedReview(self):
-        """A review that the agent has not answered is repeated."""
+        """
+        If the agent is unreachable when an open connection is to be checked against the intentions, the connection
+        stays. Once the agent is back, the check is repeated and closes the denied connection.
+        """
         callers = self.open_connections()
         self.ask("DELETE", "config/service-intentions/db")
         self.cluster.advance(0.6)
@@ -349,6 +384,7 @@ class OlderAgentTests(ClosingMixin, DataPlaneTestCase):
         self.assertEqual(self.lost_after(callers, 15), [False, True])
 
     def test_asksForEachConnection(self):
+        """With an agent that has no streams, a server sends one authorization request for each incoming connection."""
         self.serve()
         paths = self.record_requests()
         self.assertWorks()
@@ -356,17 +392,21 @@ class OlderAgentTests(ClosingMixin, DataPlaneTestCase):
         self.assertEqual(paths.count("/v1/agent/connect/authorize"), 2)
 
     def test_callerKeepsNoConnection(self):
+        """With an agent that has no streams, a caller leaves no polling request running after it has connected."""
         self.serve()
         self.assertWorks(endpoint := self.endpoint())
         self.assertEqual(endpoint._subscriber.plane._polls, {})
 
     def test_newInstance(self):
+        """
+        With an agent that has no streams, an endpoint that found no instance connects as soon as one is registered.
+        """
         self.assertNoConnection("no healthy instance", endpoint := self.endpoint())
         self.serve()
         self.assertWorks(endpoint)
 
     def test_withoutAgent(self):
-        """A server then closes connections before their handshake."""
+        """If an agent without streams is down, new connections to its server in the mesh fail."""
         self.serve()
         self.assertWorks(endpoint := self.endpoint())
         self.agent.kill()
@@ -374,7 +414,10 @@ class OlderAgentTests(ClosingMixin, DataPlaneTestCase):
         self.assertNoConnection("10.9.0.1:8443", endpoint)
 
     def test_upgradeAndDowngrade(self):
-        """The default policy is not kept from an agent that has told it."""
+        """
+        A server stops asking the agent to authorize each connection once the agent has streams, and asks again after
+        the agent has lost them.
+        """
         self.serve()
         paths = self.record_requests()
         for settings, questions in (({"http_config": {}}, 0), (WITHOUT_STREAMS, 1)):
@@ -421,19 +464,26 @@ class RoutingMixin:
 @slow
 class RoutingTests(RoutingMixin, DataPlaneTestCase):
     def test_redirect(self):
-        """The other side must prove to be the target, and not the service that was called."""
+        """
+        With C{routing=True}, all connections follow a resolver's redirect to the service C{other}. An instance of C{db}
+        that is falsely registered as C{other} gets none.
+        """
         self.serve_versions()
         self.claim("other", 8443)
         self.write("service-resolver", "db", Redirect={"Service": "other"})
         self.assertEqual(self.reached(6, routing=True), {"other": 6})
 
     def test_ignoredByDefault(self):
+        """
+        Without C{routing=True}, connections ignore a resolver's redirect, and one log line says how to turn routing on.
+        """
         self.serve_versions()
         self.write("service-resolver", "db", Redirect={"Service": "other"})
         self.assertNotIn("other", self.reached(4))
         self.assertEqual(self.logged("Connections to db ignore its service-resolver. Add routing=true"), 1)
 
     def test_noWarningWithoutEntries(self):
+        """No warning about ignored routing is logged for a service that has no routing entries."""
         self.serve_versions()
         self.reached(2)
         self.assertEqual(self.logged("ignore"), 0)

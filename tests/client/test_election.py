@@ -51,7 +51,7 @@ class ElectionTests(ClientTestCase):
             self.failureResultOf(running, CancelledError)
 
     def test_one(self) -> None:
-        """Only one leads, and all know which."""
+        """Of three candidates, only the first leads, and each of them reports that one as the leader."""
         self.assertEqual(self.leading, ["candidate1"])
         self.assertEqual([one.is_leader for one in self.elections], [True, False, False])
         self.assertEqual([self.result(one.leader()) for one in self.elections], ["candidate1"] * 3)
@@ -79,7 +79,10 @@ class ElectionTests(ClientTestCase):
         self.assertEqual(len(self.leading), 1)
 
     def test_errorOfTheLeader(self) -> None:
-        """An exception ends the program's part in the election, also one that is temporary elsewhere."""
+        """
+        An exception in the leader's function is raised by C{run} and leaves the election without a leader, even if it
+        is L{Unreachable}.
+        """
 
         async def lead(lock: Lock) -> None:
             raise Unreachable("another service")

@@ -22,7 +22,7 @@ class FailoverTests(SynchronousTestCase):
         return Failover(runtime, [agent] * agents)
 
     def test_lateFailure(self):
-        """Another failure of an agent that was left does not lead away from the present one."""
+        """After agents 0 and 1 have failed, a late second failure of agent 0 leaves the client at agent 2."""
         failover = self.failover(3)
         for number in (0, 1, 0):
             failover.leave(number, Unreachable("no response"))

@@ -54,7 +54,10 @@ class SuccessorTests(SynchronousTestCase):
         return set(self.ask("GET", "/v1/agent/checks").json())
 
     def test_healthy(self):
-        """A release without a check is healthy, whatever the predecessor's check was called."""
+        """
+        If a program registers without the failing check that its killed predecessor had, the instance is healthy,
+        whatever that check was called.
+        """
         for names in ({}, {"CheckID": "own"}, {"checkid": "own", "Name": "Own", "Timeout": "1s"}):
             self.run_program(FAILING | names)
             self.assertEqual(len(self.checks()), 2)
@@ -62,13 +65,13 @@ class SuccessorTests(SynchronousTestCase):
             self.assertEqual(len(self.ask("GET", "/v1/health/service/web?passing").json()), 1, names)
 
     def test_otherCheck(self):
-        """A release with another check has only that one."""
+        """If a program registers with another check than its killed predecessor, the old check is removed."""
         self.run_program(FAILING)
         self.run_program(FAILING | {"CheckID": "new"})
         self.assertEqual(self.checks(), {PROGRAM, "new"})
 
     def test_sameCheck(self):
-        """A check that both releases have keeps its status."""
+        """A check that a program registers just as its killed predecessor did keeps its status."""
         self.run_program({"TTL": "1h"})
         self.ask("PUT", f"/v1/agent/check/warn/{PROGRAM}:2")
         self.run_program({"TTL": "1h"})
@@ -88,7 +91,10 @@ class SuccessorTests(SynchronousTestCase):
         self.assertEqual(self.checks(), {PROGRAM, *others})
 
     def test_oldPredecessor(self):
-        """The checks of 0.11.0 are distinguished from those of others without a list."""
+        """
+        A registration removes the checks that a program of release 0.11.0 has left, and keeps those that an operator
+        added.
+        """
         self.run_old_program(
             FAILING | {"Name": "Numbered", "Timeout": "1s"},
             FAILING | {"CheckID": "unnamed", "Timeout": "1s"},
@@ -107,7 +113,7 @@ class SuccessorTests(SynchronousTestCase):
         self.assertEqual(self.checks(), {PROGRAM, f"{PROGRAM}:1", f"{PROGRAM}:2"})
 
     def test_idIsReused(self):
-        """Others can use the ID of a check that was removed."""
+        """If an operator adds a check with the ID of one that a program had earlier, the next registration keeps it."""
         self.run_program(FAILING | {"CheckID": "ping"})
         self.run_program()
         others = self.add_checks_of_others()
@@ -115,13 +121,13 @@ class SuccessorTests(SynchronousTestCase):
         self.assertEqual(self.checks(), {PROGRAM, *others})
 
     def test_refusedSuccessor(self):
-        """A release that the agent refuses removes nothing."""
+        """A registration that the agent refuses removes none of the predecessor's checks."""
         self.run_program(FAILING)
         self.assertRaises(Refused, self.run_program, meta={"invalid key": ""})
         self.assertEqual(self.checks(), {PROGRAM, f"{PROGRAM}:2"})
 
     def test_interrupted(self):
-        """If a release does not get as far as removing the check, the next one removes it."""
+        """If a registration fails before it has removed the predecessor's check, the next registration removes it."""
 
         async def fail(connection, id):
             raise Refused(400, "the program ends here")
@@ -135,7 +141,7 @@ class SuccessorTests(SynchronousTestCase):
         self.assertEqual(self.checks(), {PROGRAM})
 
     def test_unusualID(self):
-        """An ID that no filter can name works too, and another instance keeps its check."""
+        """An instance with quotes in its ID loses its predecessor's check too, while another instance keeps its own."""
         self.run_program(FAILING)
         self.run_program(FAILING, id='a "b"')
         self.run_program(id='a "b"')
@@ -191,7 +197,10 @@ class RequestTests(SynchronousTestCase):
         self.assertIn("[]", self.notes)
 
     def test_refusedRemoval(self):
-        """A check that may not be removed stays listed for the next successor."""
+        """
+        If the agent refuses to remove an old check, the registration succeeds with a warning, and lists that check in
+        its notes for the next one.
+        """
         self.refusals["old"] = 403
         with self.assertLogs("txconsul.client", "WARNING"):
             self.successResultOf(self.register())

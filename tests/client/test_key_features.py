@@ -22,7 +22,7 @@ class ExpiryTests(ClientTestCase):
     """C{put(ttl=)}."""
 
     def test_expires(self) -> None:
-        """The key is deleted after its time; the other arguments apply."""
+        """A key written with C{ttl} is deleted after that time, and C{flags} and C{cas} work as without it."""
         kv = self.client.kv
         for key in ("a", "events", "a//b"):
             self.assertTrue(self.result(kv.put(key, "1", ttl=2.5, flags=7, cas=0)))
@@ -33,7 +33,9 @@ class ExpiryTests(ClientTestCase):
             self.assertIsNone(self.result(kv.get(key)))
 
     def test_no_time(self) -> None:
-        """A time that has run out does not mean for ever."""
+        """
+        C{put} refuses a C{ttl} that is zero, negative, NaN or infinite. A key with a tiny positive C{ttl} does expire.
+        """
         for ttl in (0, -1, float("nan"), float("inf")):
             with self.assertRaisesRegex(ValueError, "ttl"):
                 self.result(self.client.kv.put("a", "1", ttl=ttl))
@@ -55,7 +57,10 @@ class ScanTests(ClientTestCase):
         return [entry.text for entry in self.result(collect(self.client.kv.scan(prefix, **options), []))]
 
     def test_order(self) -> None:
-        """Each key comes once, whatever the size of the pages."""
+        """
+        C{scan} yields each key of the prefix once and in order, for any page size, also in reverse or after a given
+        key. A page size of 0 is refused.
+        """
         for size in (1, 2, 5, 1000):
             self.assertEqual(self.scan("/p/", page_size=size), self.names)
         self.assertEqual(self.scan("p/", page_size=2, reverse=True), self.names[::-1])
@@ -116,7 +121,10 @@ class EventTests(ClientTestCase):
         self.assertRaises(CancelledError, self.result, following)
 
     def test_saved_position(self) -> None:
-        """No position skips an event, not even one in the middle of a transaction."""
+        """
+        Resuming from an event's position yields all later events. From the middle of a transaction, the whole
+        transaction is yielded again.
+        """
         self.result(self.writer.transact(Transaction().put("p/a", "").put("p/b", "")))
         self.result(self.writer.put("p/c", ""))
         a, b, c = self.take(self.kv.events("p/", after=self.position), 3)
@@ -162,7 +170,7 @@ class EventTests(ClientTestCase):
         self.assertEqual([event.text for event in seen], [str(steps) for steps in range(25)])
 
     def test_gap(self) -> None:
-        """After a snapshot was restored, there is an error, and again at each further try."""
+        """After a snapshot is restored, reading events from an earlier position raises L{EventsLost} at each try."""
         server = self.cluster["server1"]
         snapshot = server.ask("GET", "/v1/snapshot").body
         self.assertEqual(server.ask("PUT", "/v1/snapshot", snapshot).status, 200)

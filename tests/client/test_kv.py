@@ -73,7 +73,7 @@ class KeyTests(ClientTestCase):
         self.assertRegex(str(error), r"GET /v1/kv/colour: dial tcp 10.0.0.1:8500: .*connection refused")
 
     def test_cancel(self) -> None:
-        """A cancelled request is over at once."""
+        """Cancelling a waiting watch fails its Deferred and closes its connection."""
         self.result(self.client.kv.put("colour", "blue"))
         watch = self.client.kv.watch("colour")
         self.result(watch.__anext__())
@@ -148,7 +148,10 @@ class ConfigurationTests(ClientTestCase):
             self.result(self.client.kv.put(f"web/{name.replace('__', '/')}", value))
 
     def test_folder(self) -> None:
-        """Keys are the fields of the type; slashes lead to inner ones."""
+        """
+        C{watch_config} converts the keys of a folder to the fields of a dataclass, and subfolders to nested
+        dataclasses. Missing keys get their defaults, and unknown keys are ignored.
+        """
         watch = self.client.kv.watch_config("web/", Settings)
         self.assertEqual(self.result(watch.__anext__()), Settings())
         self.put(workers="8\n", debug="true", tags='["a"]', database__host="db1", database__port="1", unknown="x")
@@ -162,7 +165,10 @@ class ConfigurationTests(ClientTestCase):
         self.assertEqual(self.result(watch.__anext__()), {"a": "1", "b/c": "2"})
 
     def test_invalidLater(self) -> None:
-        """A typing error is logged, and the next valid value is taken."""
+        """
+        If a watched setting gets an invalid value, the watch logs the error and yields nothing until the value is
+        valid.
+        """
         self.put(workers="8")
         watch = self.client.kv.watch_config("web/", Settings)
         self.result(watch.__anext__())
@@ -176,7 +182,10 @@ class ConfigurationTests(ClientTestCase):
         self.assertEqual(self.result(following).workers, 9)
 
     def test_invalidFirst(self) -> None:
-        """A program does not start with invalid settings. It may go on to watch."""
+        """
+        If the first value of a setting is invalid, the watch raises L{InvalidValue}, and yields the corrected value
+        later.
+        """
         self.put(workers="eight")
         watch = self.client.kv.watch_config("web/", Settings)
         self.assertRaises(InvalidValue, self.result, watch.__anext__())
@@ -184,7 +193,7 @@ class ConfigurationTests(ClientTestCase):
         self.assertEqual(self.result(watch.__anext__()).workers, 8)
 
     def test_singleKey(self) -> None:
-        """One key has a simple type, or a JSON object."""
+        """C{watch_config} reads a single key as an int, or as a dataclass from JSON. A missing key is an error."""
         self.put(workers="8", database='\ufeff{"host": "db1"}')
         self.assertEqual(self.result(self.client.kv.watch_config("web/workers", int).__anext__()), 8)
         self.assertEqual(

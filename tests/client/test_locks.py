@@ -89,7 +89,7 @@ class LockTests(ClientTestCase):
         self.assertEqual(self.cluster["server1"].ask("GET", "/v1/session/list").json(), [])
 
     def test_next(self) -> None:
-        """The next one acquires the lock as soon as it is released."""
+        """A waiting program acquires the lock as soon as the holder releases it."""
         first, second = self.compete(self.program, self.other)
         self.cluster.advance(100)
         self.assertEqual(self.holder(), "program")
@@ -99,7 +99,10 @@ class LockTests(ClientTestCase):
         self.cancel(second)
 
     def test_paused_while_waiting(self) -> None:
-        """A session that has expired here may still acquire the lock. The program then competes with a new one."""
+        """
+        A program that is paused for longer than its session's TTL while it waits for a lock still gets the lock
+        afterwards.
+        """
         first, second = self.compete(self.other, self.program)
         self.cluster.advance(1)
         self.assertEqual(self.holder(), "other")
@@ -110,7 +113,10 @@ class LockTests(ClientTestCase):
         self.cancel(second)
 
     def test_notInTime(self) -> None:
-        """The error says who holds it. Nothing remains of the attempt."""
+        """
+        If a lock is not free within C{wait}, L{NotAcquired} names the holder's session, and the waiter leaves no
+        session.
+        """
         held = self.start(self.hold(self.program))
         self.cluster.advance(1)
         error = self.assertRaises(NotAcquired, self.result, self.hold(self.other, wait=3), 4)
@@ -128,7 +134,7 @@ class LockTests(ClientTestCase):
         self.cancel(held)
 
     def test_notALock(self) -> None:
-        """Other keys are not overwritten."""
+        """Locking a key that holds ordinary data fails, and the key keeps its value."""
         self.result(self.client.kv.put("jobs", "valuable"))
         error = self.assertRaises(ClientError, self.result, self.hold(self.program))
         self.assertIn("exists and is not a lock", str(error))
@@ -201,7 +207,7 @@ class LockTests(ClientTestCase):
             self.cancel(waiting)
 
     def test_shortCut(self) -> None:
-        """A cut that is shorter than the TTL does not matter."""
+        """A holder keeps its lock through a network outage that is shorter than the session's TTL."""
         held = self.start(self.hold(self.program))
         self.cluster.advance(20)
         self.cluster.part(["program"], ["server1"])
@@ -354,7 +360,10 @@ class HistoryTests(WorkersTestCase):
 
     @slow
     def test_histories(self) -> None:
-        """Each seed gives another history."""
+        """
+        Under random pauses, cut links and killed servers, at most one program holds the lock at a time, each
+        acquisition has its own fencing token, and the lock is acquired again after the faults end.
+        """
         for seed in seeds("locks", 1):
             self.history(seed)
 

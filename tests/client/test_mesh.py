@@ -39,13 +39,16 @@ class Naming(amp.AMP):
 @slow
 class EndpointTests(ProgramsTestCase):
     def test_amp(self):
-        """A protocol of others works on both sides, and learns who calls."""
+        """Twisted's AMP works unchanged over the mesh, and the server learns the caller's service and datacenter."""
         self.serve(protocol=Naming)
         caller = self.call(protocol=amp.AMP)
         self.assertEqual(self.cluster.result(caller.callRemote(WhoAmI)), {"name": "web of dc1"})
 
     def test_registration(self):
-        """The instance is native and has a check. It is deregistered while the port still accepts."""
+        """
+        Listening registers a native mesh instance with a check. Stopping deregisters it first, and the port accepts
+        connections until the drain time is over.
+        """
         port, _ = self.serve(drain=5)
         (row,) = self.ask("GET", "health/connect/db?passing").json()
         self.assertEqual((row["Service"]["Address"], row["Service"]["Connect"]), ("10.9.0.1", {"Native": True}))
@@ -120,7 +123,10 @@ class EndpointTests(ProgramsTestCase):
         self.assertEqual(made, [])
 
     def test_arguments(self):
-        """A tag selects instances, although the agent ignores it. A connection can be cancelled."""
+        """
+        A mesh endpoint connects with the options C{tag}, C{near}, C{datacenter} and C{max_age}, and fails for a tag
+        that no instance has. A connection attempt can be cancelled.
+        """
         self.serve(tags=["v2"])
         self.assertWorks(self.endpoint(tag="v2", near="_agent"))
         self.assertWorks(self.endpoint(datacenter="dc1", max_age=5))
@@ -130,7 +136,10 @@ class EndpointTests(ProgramsTestCase):
         self.failureResultOf(connecting, CancelledError)
 
     def test_restrictions(self):
-        """What only Envoy can check is refused. The limit of connections applies."""
+        """
+        Connections are refused above C{MaxInboundConnections}, and while a config entry requires what only Envoy can
+        enforce: HTTP permissions, a JWT, an extension or a custom listener.
+        """
         self.serve()
         self.write("proxy-defaults", "global", Config={"protocol": "http"})
         self.write("jwt-provider", "p", JSONWebKeySet={"Local": {"JWKS": "eyJrZXlzIjpbXX0="}})
@@ -252,7 +261,7 @@ class StringTests(SynchronousTestCase):
         self.assertEqual(reactor.getDelayedCalls(), [])
 
     def test_invalid(self):
-        """The error shows the right form."""
+        """A C{mesh:} endpoint string that lacks a required part raises a L{ValueError} that shows the right form."""
         for parse, text in (
             *((serverFromString, text) for text in ("mesh", "mesh:web", "mesh:tcp:8443")),
             *((clientFromString, text) for text in ("mesh:db", "mesh:source=web")),
@@ -267,11 +276,15 @@ class StringTests(SynchronousTestCase):
             )
 
     def test_instance(self):
+        """
+        The C{id}, C{address}, C{tags} and C{meta} of a C{mesh:} server string go into the instance's registration.
+        """
         text = "mesh:web:tcp:8443:id=blue:address=10.0.0.9:tags=a,b:meta=version=2,team=shop"
         port = self.successResultOf(serverFromString(MemoryReactorClock(), text).listen(Factory()))
         expected = {"ID": "blue", "Address": "10.0.0.9", "Tags": ["a", "b"], "Meta": {"version": "2", "team": "shop"}}
         self.assertEqual({name: port.registration._definition[name] for name in expected}, expected)
 
     def test_invalidArguments(self):
+        """A C{mesh:} string is refused if a C{meta} entry has no value, or if C{routing} is not a boolean."""
         self.assertRaises(ValueError, serverFromString, MemoryReactorClock(), "mesh:web:tcp:8443:meta=version")
         self.assertRaises(ValueError, clientFromString, MemoryReactorClock(), "mesh:db:source=web:routing=maybe")

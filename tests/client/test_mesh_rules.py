@@ -55,12 +55,19 @@ class VerdictTests(SynchronousTestCase):
         self.assertEqual(verdicts, {True, False})
 
     def test_defaultAllow(self):
+        """
+        With the default policy allow, a program's verdicts on random intentions equal the agent's C{connect/authorize}.
+        """
         self.compare("allow")
 
     def test_defaultDeny(self):
+        """
+        With the default policy deny, a program's verdicts on random intentions equal the agent's C{connect/authorize}.
+        """
         self.compare("deny")
 
     def test_otherPartition(self):
+        """A caller from another partition is denied, even if the default policy allows."""
         caller = ServiceID("trust.consul", "dc1", "web", partition="other")
         self.assertIn("partition", IntentionRules("db", [], True).denial(caller))
 
@@ -83,11 +90,16 @@ class LeadingSlashesTests(SynchronousTestCase):
         return verdicts
 
     def test_countAsOne(self):
+        """A rule that denies C{/v1/admin} also denies that path with several leading slashes, plain or escaped."""
         paths = b"//v1/admin", b"///v1/admin", b"/%2Fv1/admin", b"/%2f/v1%2Fadmin"
         for kind in ("PathExact", "PathPrefix", "PathRegex"):
             self.assertEqual(self.verdicts({kind: "/v1/admin"}, *paths), {"deny"}, kind)
 
     def test_otherPathsPass(self):
+        """
+        A rule that denies C{/v1/admin} allows other paths, also those with an inner double slash or a twice-escaped
+        one.
+        """
         paths = b"//", b"//v1/hello", b"/%2Fv1/hello", b"/v1//admin", b"/%252Fv1/admin"
         self.assertEqual(self.verdicts({"PathPrefix": "/v1/admin"}, *paths), {"allow"})
 
@@ -98,7 +110,9 @@ class LeadingSlashesTests(SynchronousTestCase):
 
 class RequirementsTests(SynchronousTestCase):
     def test_expose(self):
-        """C{Expose} counts in either entry, but only if it exposes something."""
+        """
+        C{has_expose} is true if either config entry exposes checks, and false if C{Expose} is empty or turned off.
+        """
         for expose, expected in ({}, False), ({"Checks": False}, False), ({"Checks": True}, True):
             for entries in ({"Expose": expose}, {}), ({}, {"Expose": expose}):
                 self.assertEqual(Requirements({}, *entries).has_expose, expected, entries)
@@ -108,9 +122,13 @@ class InstanceGroupTests(SynchronousTestCase):
     GROUP = InstanceGroup([("db", id, "10.0.0.1", 1, "", "", weight) for id, weight in (("a", 0), ("b", 9), ("c", 1))])
 
     def test_weights(self):
+        """
+        With weights 0, 9 and 1, the first instance is never chosen first, and the second in about 900 of 1,000 draws.
+        """
         random = Random(1)
         firsts = Counter(next(self.GROUP.at_random(random, weighted=True)).id for _ in range(1000))
         self.assertEqual((firsts["a"], round(firsts["b"], -2)), (0, 900))
 
     def test_eachOnce(self):
+        """An unweighted random order has each instance exactly once, including one with the weight 0."""
         self.assertEqual(sorted(one.id for one in self.GROUP.at_random(Random(1), weighted=False)), ["a", "b", "c"])

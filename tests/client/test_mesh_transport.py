@@ -123,7 +123,7 @@ class AcceptingTests(ConnectionTestCase):
         self.assertEqual((caller.is_lost, self.server.made, self.admission.released), (True, [], self.admission.asked))
 
     def test_stranger(self):
-        """A certificate of another authority is not even considered."""
+        """A caller with a certificate from another CA is disconnected before its authorization is even asked for."""
         self.credentials.outgoing = OutgoingTLS(identity(STRANGER, INTERMEDIATE))
         caller = self.successResultOf(self.dial())
         self.assertEqual((caller.is_lost, self.admission.asked), (True, []))
@@ -136,7 +136,7 @@ class AcceptingTests(ConnectionTestCase):
         self.assertEqual((caller.is_lost, self.server.made), (True, []))
 
     def test_noLimitAfterAdmission(self):
-        """The time limit ends with the authorization."""
+        """An authorized connection stays open beyond the time limit for authorizations."""
         caller = self.successResultOf(self.dial())
         self.advance(2 * ADMISSION_SECONDS)
         self.assertEqual((caller.heard, caller.is_lost), (b"hello", False))
@@ -185,7 +185,9 @@ class AcceptingTests(ConnectionTestCase):
         self.assertEqual((caller.is_lost, len(self.flushLoggedErrors(ZeroDivisionError))), (True, 1))
 
     def test_handshakesTakeTurns(self):
-        """A handshake waits while those of its port have used up the turn."""
+        """
+        A TLS handshake waits for the next reactor turn if the port's handshakes have used up their time in this one.
+        """
         self.listener.handshakes._spent = SLICE_SECONDS
         dialing = self.dial()
         self.assertNoResult(dialing)
@@ -266,7 +268,7 @@ class DialingTests(ConnectionTestCase):
         self.assertEqual(factory.numPorts, 0)
 
     def test_noProtocol(self):
-        """A factory without a protocol gives Twisted's error."""
+        """Dialing fails with L{NoProtocol} and stops the factory if the factory builds no protocol."""
         self.failureResultOf(self.dial(factory := Keeping(lambda: None)), NoProtocol)
         self.assertEqual(factory.numPorts, 0)
 

@@ -33,7 +33,10 @@ class DefaultTokenTests(SynchronousTestCase):
         return lambda *names: Deferred.fromCoroutine(keys.verify(listed(*names)))
 
     def test_toldOfHiddenKeys(self):
-        """A global token is told of hidden keys in each datacenter, and a local one in its own."""
+        """
+        A key that is missing from the list counts as absent if the agent's default token is global, or is local and
+        reads its own datacenter. Such a token would be told if the key were only hidden.
+        """
         self.successResultOf(self.watch(dc="dc2")("a"))
         self.successResultOf(self.watch(local=True)("a"))
 

@@ -15,7 +15,10 @@ class NamedPortTests(ClientTestCase):
         return {one.id: one.port for one in self.result(self.client.services.healthy("web", **options))}
 
     def test_lookup(self) -> None:
-        """A name finds the instances that have such a port. Without one, each has its default."""
+        """
+        C{healthy(port=name)} returns only the instances that have a port of that name, in any case, with its number.
+        Without a name, each instance has its default port.
+        """
         register = self.client.services.register
         self.result(register("web", 80, id="plain"))
         self.assertEqual(self.found(port="metrics"), {})
@@ -25,7 +28,9 @@ class NamedPortTests(ClientTestCase):
         self.assertEqual(self.found(port="metrics"), {"first": 91, "chosen": 92})
 
     def test_registered(self) -> None:
-        """The default port is in the ID. A watch sees the instance come and go."""
+        """
+        An instance with named ports has its default port in its ID, and a watch of another port sees it come and go.
+        """
         services = self.client.services
         watch = services.watch("web", port="metrics")
 

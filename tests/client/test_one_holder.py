@@ -126,12 +126,17 @@ class SessionEndTests(HolderTestCase):
 
     @slow
     def test_destroyed(self) -> None:
-        """An operator destroys the sessions."""
+        """
+        If an operator destroys the holders' sessions, each lock passes to the next program without ever having two
+        holders.
+        """
         self.check(self.destroy)
 
     @slow
     def test_newLeader(self) -> None:
-        """The leader dies during the lock delay."""
+        """
+        Each lock passes on without two holders if the sessions are destroyed and the leader dies during the lock delay.
+        """
 
         def destroy_and_kill() -> None:
             self.destroy()
@@ -141,32 +146,40 @@ class SessionEndTests(HolderTestCase):
 
     @slow
     def test_expired(self) -> None:
-        """The TTLs run out."""
+        """If the holders' sessions expire, each lock passes to the next program without ever having two holders."""
         self.check(lambda: None, 270)
 
     @slow
     def test_nodeDeregistered(self) -> None:
-        """An operator removes the node from the catalog."""
+        """If the holders' node is removed from the catalog, each lock passes on without ever having two holders."""
         self.check(lambda: self.put("/v1/catalog/deregister", Node=self.agent.node_name))
 
     @slow
     def test_checkDeregistered(self) -> None:
-        """An operator removes the node's check. Sessions with long TTLs do not depend on it, and expire."""
+        """
+        If the check of the holders' node is removed, each lock passes on without ever having two holders. The test
+        waits 270 s, because sessions with long TTLs do not depend on that check and must expire.
+        """
         self.check(lambda: self.put("/v1/catalog/deregister", Node=self.agent.node_name, CheckID="serfHealth"), 270)
 
     @slow
     def test_agentDies(self) -> None:
-        """The node's check becomes critical. Sessions with long TTLs do not depend on it, and expire."""
+        """
+        If the holders' agent dies, each lock passes on without ever having two holders. The test waits 270 s, because
+        sessions with long TTLs do not depend on the node's check and must expire.
+        """
         self.check(self.agent.kill, 270)
 
     @slow
     def test_agentLeaves(self) -> None:
-        """The leader removes the node of an agent that has left."""
+        """If the holders' agent leaves the cluster, each lock passes on without ever having two holders."""
         self.check(lambda: self.agent.ask("PUT", "/v1/agent/leave"))
 
     @slow
     def test_forceLeave(self) -> None:
-        """An operator removes a dead agent."""
+        """
+        If the holders' dead agent is removed with C{force-leave}, each lock passes on without ever having two holders.
+        """
 
         def kill_and_remove() -> None:
             self.agent.kill()
@@ -176,7 +189,7 @@ class SessionEndTests(HolderTestCase):
 
     @slow
     def test_serverDies(self) -> None:
-        """The holders' agent is a server, which dies and is removed by autopilot."""
+        """If the holders' agent is a server and dies, each lock passes on without ever having two holders."""
         self.agent = self.other_follower
         self.check(self.agent.kill, 100)
 
@@ -191,7 +204,10 @@ class LongTTLTests(HolderTestCase):
         self.cluster.mend()
 
     def test_timeToGiveUp(self) -> None:
-        """Only locks and elections with the default delay give up before their TTL, unless they opt out."""
+        """
+        A cut-off holder of a lock or election gives up after its TTL or 60 s, whichever is shorter. With
+        C{hold_for_ttl} or an explicit C{lock_delay}, and for a semaphore, it holds on for the whole TTL.
+        """
         client = self.client
         holders = [
             (59, self.hold(client.lock("a", ttl=59))),
@@ -234,7 +250,7 @@ class LongTTLTests(HolderTestCase):
         self.cluster.until(leads, 20)
 
     def test_oneWarning(self) -> None:
-        """Of the attempts to end the session, only the first one is logged."""
+        """A cut-off holder that keeps trying to destroy its session logs the failure only once."""
         self.hold(self.client.lock("jobs", ttl=3600))
         self.cluster.advance(1)
         self.cut(100)
@@ -280,7 +296,7 @@ class LateBodyTests(HolderTestCase):
         self.assertRegex(warning, r"^lock jobs was lost 5 s ago.*lock\.check\(\)")
 
     def test_cancelledOnce(self) -> None:
-        """A long cleanup is not cut short."""
+        """A body that goes on for 60 s after the loss of its lock is not cancelled a second time."""
         self.assertEqual(self.lose(self.client.lock("jobs"), 60), ["cleanup"])
 
     def test_shortCleanup(self) -> None:

@@ -64,7 +64,10 @@ class RightsTests(SynchronousTestCase):
             self.assertIn("Permission denied: anonymous token", str(error))
 
     def test_transaction_with_unreadable_key(self) -> None:
-        """Agents would apply the writes, and only leave out the result of the read."""
+        """
+        A transaction that reads a key without permission is refused, and its write is not applied. A read of a
+        permitted key that is missing gives C{None}.
+        """
         self.put("/v1/acl/policy", {"Name": "own", "Rules": 'key_prefix "own/" { policy = "write" }'})
         token = self.put("/v1/acl/token", {"Policies": [{"Name": "own"}]}).json()["SecretID"]
         kv = self.program(token=token).client.kv
@@ -89,7 +92,10 @@ class RightsTests(SynchronousTestCase):
         self.put(f"/v1/acl/policy/{self.policy}", {"Name": "p", "Rules": rules})
 
     def test_settingsWithoutPermission(self) -> None:
-        """A key that may no longer be read is an error, also at the start. Only a deleted key has its default."""
+        """
+        A watch of settings raises L{Refused} while a key may not be read, instead of using the field's default, and
+        recovers when the permission returns. Deleted keys do get their defaults.
+        """
         folder = 'key_prefix "web/" { policy = "read" }'
         self.permit(folder)
         for token in (self.token, ""):
@@ -115,7 +121,10 @@ class RightsTests(SynchronousTestCase):
             self.assertRaises(Refused, self.cluster.result, kv.watch_config("web/").__anext__(), 1)
 
     def test_nestedSettingsWithoutPermission(self) -> None:
-        """A key in an inner folder that may not be read does not get its default either."""
+        """
+        A watch of nested settings raises L{Refused} if a key or subfolder that it needs may not be read. A denied key
+        that is not a field does no harm.
+        """
         folder = 'key_prefix "web/" { policy = "read" }'
         for key in "pool/workers", "pool/colour", "limits/a", "unused":
             self.put(f"/v1/kv/web/{key}", "8")
@@ -144,7 +153,9 @@ class RightsTests(SynchronousTestCase):
         self.assertRaises(Refused, self.cluster.result, self.nested_with_default_token(), 1)
 
     def test_hiddenKeyOfAnonymous(self) -> None:
-        """The anonymous token is not told of a hidden key, also as the default token. That key is refused."""
+        """
+        A watch of settings that runs as the anonymous token is refused if one of its keys exists but may not be read.
+        """
         self.put("/v1/kv/web/pool/colour", "blue")
         for secret in ("", "anonymous"):
             error = self.assertRaises(Refused, self.cluster.result, self.nested_with_default_token(secret), 1)

@@ -45,9 +45,12 @@ class PolicyTests(ProgramsTestCase):
             return False
 
     def test_everyPolicy(self):
+        """Each policy in the manual's section "Policies to copy" has a test in this class."""
         self.assertEqual([job for job in policies() if not hasattr(self, f"test_{job.split()[0].lower()}")], [])
 
     def test_register(self):
+        """The manual's policy "Register" lets a program register a healthy service, and no weaker policy does."""
+
         async def job(client):
             async with client.services.registered("web", 80) as registration:
                 await registration.report("passing")
@@ -58,6 +61,8 @@ class PolicyTests(ProgramsTestCase):
         self.check("Register", job)
 
     def test_discover(self):
+        """The manual's policy "Discover" lets a program find and watch instances, and no weaker policy does."""
+
         async def job(client):
             return bool(await client.services.healthy("db") and await anext(client.services.watch("db")))
 
@@ -65,6 +70,8 @@ class PolicyTests(ProgramsTestCase):
         self.check("Discover", job)
 
     def test_read(self):
+        """The manual's policy "Read settings" lets a program watch its settings, and no weaker policy does."""
+
         async def job(client):
             return await anext(client.kv.watch_config("web/")) == {"colour": "blue"}
 
@@ -72,6 +79,8 @@ class PolicyTests(ProgramsTestCase):
         self.check("Read settings", job)
 
     def test_hold(self):
+        """The manual's policy "Hold a lock" lets a program hold a lock and a semaphore, and no weaker policy does."""
+
         async def job(client):
             async with client.lock("jobs/a", wait=0) as lock, client.semaphore("jobs/b", 2, wait=0) as semaphore:
                 return lock.is_held and semaphore.is_held
@@ -79,6 +88,8 @@ class PolicyTests(ProgramsTestCase):
         self.check("Hold a lock", job)
 
     def test_join(self):
+        """The manual's policy "Join the mesh" lets a program call and serve in the mesh, and no weaker policy does."""
+
         def job(client):
             if self.call().heard != b"HELLO":
                 return False
@@ -89,6 +100,8 @@ class PolicyTests(ProgramsTestCase):
         self.check("Join the mesh", job)
 
     def test_serve(self):
+        """The manual's policy "Serve DNS" lets an agent answer a DNS query for a service, and no weaker policy does."""
+
         def job(client):
             self.ask("PUT", "agent/token/dns", {"Token": self.tokens["web"]})
             query, response, resolver = dns.Message(), dns.Message(), DatagramProtocol()
@@ -103,6 +116,8 @@ class PolicyTests(ProgramsTestCase):
         self.check("Serve DNS", job)
 
     def test_back(self):
+        """The manual's policy "Back up" lets a program save a snapshot, and no weaker policy does."""
+
         async def job(client):
             return bool(await client.snapshot.save())
 

@@ -101,7 +101,10 @@ class OptionTests(ReadTestCase):
         self.assertEqual(sent, {"consistent"})
 
     def test_wrong(self) -> None:
-        """An option that would have no effect is refused."""
+        """
+        Reads raise L{ValueError} for an unknown consistency, and for a C{max_age} that is invalid or lacks C{stale}. A
+        watch of a key also refuses C{cached}.
+        """
         self.open("server1")
         for read in READS.values():
             for options in ({"consistency": "old"}, {"max_age": 1}, {"consistency": "stale", "max_age": math.nan}):
@@ -112,7 +115,7 @@ class OptionTests(ReadTestCase):
             self.assertRaises(ValueError, clientFromString, MemoryReactorClock(), text)
 
     def test_unknownAge(self) -> None:
-        """Data does not count as current if its server has no leader and names no time."""
+        """The age of a response is infinite if its server knows no leader and reports 0 as its last contact."""
         headers = {"x-consul-knownleader": "false", "x-consul-lastcontact": "0"}
         self.assertEqual(age_of(Response(200, "", headers, b"", 0)), math.inf)
 
@@ -177,7 +180,10 @@ class ClusterTests(ReadTestCase):
         lists.close(wait=False)
 
     def test_leaderIsAsked(self) -> None:
-        """A result that is too old is replaced by the leader's, and a watch does not wait long at such a server."""
+        """
+        A stale read whose result is older than C{max_age} is repeated at the leader. A stale watch at a follower that
+        is cut off still gets the next value.
+        """
         self.open("server1", servers=3)
         self.fill()
         follower, _, leader = sorted(self.cluster.servers, key=lambda server: server.leads)

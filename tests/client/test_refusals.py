@@ -20,11 +20,13 @@ def response(status, body, headers=None):
 
 class RefusalTests(SynchronousTestCase):
     def test_unknownMethod(self):
-        """A retry does not help if the servers lack the method."""
+        """An error that says that the servers lack the RPC method does not count as temporary."""
         self.assertFalse(Refused(500, "rpc: can't find method KVS.New").is_temporary)
 
     def test_allInstancesFiltered(self):
-        """A caller in the mesh is told of the missing permission, and not that there is no instance."""
+        """
+        A list of instances that ACLs have filtered to nothing raises L{Refused} with 403, instead of counting as empty.
+        """
         key = MeshSubscription(kind=INSTANCES, name="db")
         self.assertEqual(self.assertRaises(Refused, _instance_rows, key, response(200, b"[]", FILTERED)).status, 403)
 
@@ -45,7 +47,10 @@ class ReplacedTokenTests(ClientTestCase):
         return not responses
 
     def test_onlyAfterRefusal(self):
-        """Only what the old token was refused is sent with the new one. So no write is applied twice."""
+        """
+        After the token file has changed, a request is sent again only if it got a 403 or a list that ACLs have emptied.
+        A successful write is not repeated.
+        """
         for method, first, expected in (
             ("PUT", response(403, b"ACL not found"), True),
             ("PUT", response(200, b"true"), False),

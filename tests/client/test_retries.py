@@ -58,7 +58,7 @@ class ReleaseTests(OutageTestCase):
         self.assertFree(self.client.lock("jobs", wait=0), self.client.semaphore("imports", 1, wait=0))
 
     def test_longOutage(self):
-        """The attempts outlast the TTL, since the next leader starts it again."""
+        """A lock that was left during an outage of ten times its TTL is free soon after the agent returns."""
         self.leave_in_outage(self.client.lock("jobs", ttl=10))
         self.cluster.advance(100)
         self.cluster.start()
@@ -82,7 +82,7 @@ class ReleaseTests(OutageTestCase):
         self.assertEqual(self.timers(), [])
 
     def test_refused(self):
-        """An attempt that is refused for good is the last one."""
+        """A background retry stops after the first attempt if that is refused with a 403."""
         attempt = AsyncMock(side_effect=Refused(403, "Permission denied"))
         retries.retry_in_background(self.client._connection, attempt, 10)
         self.cluster.advance(20)
@@ -121,11 +121,14 @@ class DeregistrationTests(CutLinkTestCase):
         return list(self.server.ask("GET", "/v1/agent/services").json())
 
     def test_repeated(self):
-        """The instance is deregistered after the outage."""
+        """An instance whose block ended during an outage is deregistered once the agent is reachable again."""
         self.assertEqual(self.instances_after(lambda client: None), [])
 
     def test_otherDefinition(self):
-        """An instance with the same ID and another port stays."""
+        """
+        The delayed deregistration spares an instance that another client has registered with the same ID and another
+        port.
+        """
 
         def succeed(client):
             self.result(client.services.register("web", 81, id="web", tags=["v1"], meta={"a": "b"}))
@@ -133,7 +136,9 @@ class DeregistrationTests(CutLinkTestCase):
         self.assertEqual(self.instances_after(succeed), ["web"])
 
     def test_otherCheck(self):
-        """An equal instance stays if its check is not that of a program."""
+        """
+        The delayed deregistration spares an equal instance that another client has registered with a plain TTL check.
+        """
 
         def succeed(client):
             self.result(client.services.register("web", 80, tags=["v1"], meta={"a": "b"}, check={"TTL": "1h"}))
@@ -141,7 +146,10 @@ class DeregistrationTests(CutLinkTestCase):
         self.assertEqual(self.instances_after(succeed), ["web"])
 
     def test_otherName(self):
-        """An instance stays if another program has registered it for another service."""
+        """
+        The delayed deregistration spares an instance that another program has registered with the same ID for another
+        service.
+        """
 
         def succeed(client):
             self.result(client.services.registered("shop", 80, id="web", tags=["v1"], meta={"a": "b"}, ttl=900).open())
@@ -149,7 +157,10 @@ class DeregistrationTests(CutLinkTestCase):
         self.assertEqual(self.instances_after(succeed), ["web"])
 
     def test_otherBlocks(self):
-        """The program's locks and other instances do not keep the instance."""
+        """
+        The delayed deregistration removes its instance even while the program holds a lock and has another one
+        registered.
+        """
         self.cluster.mend()
         self.result(self.client.services.registered("db", 81, id="db").open())
         self.result(self.client.lock("jobs").__aenter__())
@@ -157,17 +168,20 @@ class DeregistrationTests(CutLinkTestCase):
         self.assertEqual(list(self.server.ask("GET", "/v1/agent/services").json()), ["db"])
 
     def test_otherAgent(self):
-        """A registration does not count as one at another agent."""
+        """C{find_blocks} finds no registration for the address of an agent that the program does not use."""
         self.assertEqual(find_blocks(Registration, ["other:8500"]), [])
 
     def test_otherSimulation(self):
-        """An open registration in another cluster in memory, which has the same addresses, does not keep it."""
+        """
+        The delayed deregistration removes its instance even if another simulated cluster with the same addresses has an
+        open registration of that ID.
+        """
         other = self.enterContext(MemoryCluster())
         other.result(Program(other, "program").client.services.registered("web", 80, id="web").open())
         self.assertEqual(self.instances_after(lambda client: None), [])
 
     def test_openedAgain(self):
-        """An equal instance stays if the program has registered it again."""
+        """The delayed deregistration spares the instance if the program has registered it again meanwhile."""
         self.cluster.mend()
         again = self.client.services.registered("web", 80, id="web", tags=["v1"], meta={"a": "b"}, ttl=900)
         self.result(again.open())

@@ -61,7 +61,10 @@ class SemaphoreTests(HolderTestCase):
     """One server."""
 
     def test_limit(self) -> None:
-        """Of many that start together, only so many hold it. Tokens rise, and the last holder leaves no key."""
+        """
+        Of six contenders for a semaphore with two places, at most two hold it at a time. Their fencing tokens rise, and
+        the last holder leaves no key.
+        """
         semaphores = [self.client.semaphore("pool", 2) for _ in range(6)]
         held: dict[Lock, Deferred[Any]] = {semaphore: self.hold(semaphore, 0) for semaphore in semaphores}
         self.cluster.advance(1)
@@ -97,7 +100,7 @@ class SemaphoreTests(HolderTestCase):
         self.assertEqual({holders.flags, own.flags}, {0xE0F69A2BAA414DE0})
 
     def test_wait(self) -> None:
-        """The error says why there was no place."""
+        """If a semaphore is still full after C{wait}, L{NotAcquired} says that all places are taken."""
         self.hold(self.other.semaphore("pool", 1))
         for wait in (0, 5):
             with self.assertRaisesRegex(NotAcquired, "all 1 places are taken"):
@@ -135,7 +138,9 @@ class SemaphoreTests(HolderTestCase):
         self.assertEqual(self.inside, [waiting])
 
     def test_paused_contender(self) -> None:
-        """One whose session ends while it waits starts again."""
+        """
+        A contender that is paused until its session ends still acquires the semaphore after the holder releases it.
+        """
         first, waiting = self.hold(self.other.semaphore("pool", 1)), self.client.semaphore("pool", 1)
         self.hold(waiting)
         self.program.pause(60)
@@ -182,7 +187,7 @@ class ValueTests(HolderTestCase):
         self.assertEqual(self.keys(), {})
 
     def test_cut_link(self) -> None:
-        """A failed request does not lose the lock."""
+        """If C{set_value} cannot reach the agent, it raises L{Unreachable}, and the lock is still held."""
         lock = self.client.lock("jobs", ttl=60)
         self.hold(lock)
         self.cluster.part(["program"], ["server1"])
@@ -205,7 +210,10 @@ class ArgumentTests(ClientTestCase):
     """Wrong arguments are named."""
 
     def test_types(self) -> None:
-        """Of all of these recipes."""
+        """
+        Semaphores, locks, key operations and transactions raise a L{TypeError} that names an argument of the wrong
+        type.
+        """
         client: Any = self.client
         transaction: Any = Transaction()
         calls = {
@@ -223,7 +231,7 @@ class ArgumentTests(ClientTestCase):
             self.assertIn(f"argument {name!r}", str(self.assertRaises(TypeError, call)))
 
     def test_values(self) -> None:
-        """A semaphore needs a place and a prefix. The position 0 would skip events."""
+        """A semaphore with the limit 0 or an empty prefix, and C{events(after=0)}, raise L{ValueError}."""
         self.assertRaises(ValueError, self.client.semaphore, "pool", 0)
         self.assertRaises(ValueError, self.client.semaphore, "/", 2)
         self.assertRaises(ValueError, self.client.kv.events, "", after=0)
@@ -234,7 +242,7 @@ class CancellationTests(CancellationTestCase):
     """Cancellation at each await."""
 
     def test_semaphore(self) -> None:
-        """No session and no key stays, also if the value is being changed."""
+        """Cancelling a semaphore's holder at any point, also during C{set_value}, leaves no session and no key."""
 
         async def hold() -> None:
             async with self.client.semaphore("pool", 2) as semaphore:
@@ -247,7 +255,9 @@ class CancellationTests(CancellationTestCase):
         self.cancel_everywhere(hold, check)
 
     def test_value(self) -> None:
-        """The lock is free at once."""
+        """
+        After a holder that calls C{set_value} is cancelled at any point, another program gets the lock without waiting.
+        """
 
         async def hold(program: Program) -> None:
             async with program.client.lock("jobs", wait=0) as lock:
@@ -256,7 +266,7 @@ class CancellationTests(CancellationTestCase):
         self.cancel_everywhere(lambda: hold(self.program), lambda: self.result(hold(self.other)))
 
     def test_scan(self) -> None:
-        """No connection stays."""
+        """Cancelling a scan of keys at any point leaves no connection open."""
         self.result(self.other.client.kv.transact(Transaction().put("a", "").put("b", "")))
 
         async def scan() -> None:

@@ -122,12 +122,12 @@ class EndpointTests(ClientTestCase):
         self.assertRegex(str(error), r"two on server1: dial tcp 10.9.0.\d:80: i/o timeout")
 
     def test_none(self) -> None:
-        """The error names service and filter."""
+        """If no healthy instance has the tag, the connection error names the service and the tag."""
         error = self.assertRaises(ConnectError, self.connect, tag="three")
         self.assertEqual(str(error), "service 'web' tag=three has no healthy instance")
 
     def test_noAgent(self) -> None:
-        """The error says that the agent is the cause."""
+        """If the agent is down, the connection error names the failed request to the agent."""
         self.cluster["server1"].kill()
         error = self.assertRaises(ConnectError, self.connect)
         self.assertRegex(str(error), "service 'web': GET /v1/health/service/web: dial tcp .*connection refused")
@@ -185,7 +185,10 @@ class RegistrationTests(ClientTestCase):
         return self.start(serve())
 
     def test_lifetime(self) -> None:
-        """The check passes as long as the program runs. At the end there is time for clients to notice."""
+        """
+        A registered instance stays healthy while its block runs. When the block ends, the instance is removed at once,
+        and the block waits for C{drain} seconds more.
+        """
         serving = self.hold(self.program, drain=5)
         self.cluster.advance(600)
         self.assertEqual(self.healthy(), ["web-80"])
@@ -204,7 +207,7 @@ class RegistrationTests(ClientTestCase):
         self.assertEqual([entry["Service"]["ID"] for entry in entries], ["web-81"])
 
     def test_reportLasts(self) -> None:
-        """A report during an outage is sent later. Renewals keep it, and so does a new registration."""
+        """A status reported while the agent is down reaches it later, and outlasts renewals and a new registration."""
         registration = self.client.services.registered("web", 80)
         self.result(registration.open())
         self.cluster["server1"].kill()
@@ -232,7 +235,9 @@ class RegistrationTests(ClientTestCase):
         self.result(registration.close())
 
     def test_startWithoutAgent(self) -> None:
-        """A program that cannot reach its agent at first does not renew the definition of a killed predecessor."""
+        """
+        A program that cannot reach its agent at first later replaces its predecessor's instance with its own port.
+        """
         self.result(self.client.services.register("web", 79, check={"TTL": "30s"}))
         self.result(self.client.close())
         self.cluster.part(["program"], ["server1"])
@@ -300,7 +305,7 @@ class RegistrationTests(ClientTestCase):
         self.failureResultOf(serving, CancelledError)
 
     def test_refused(self) -> None:
-        """What the agent does not accept is an error at once."""
+        """Registering a service with an empty name raises L{Refused} before the block runs."""
 
         async def serve() -> None:
             async with self.client.services.registered("", 80):

@@ -80,7 +80,10 @@ class SocketTests(SynchronousTestCase):
         return lambda sock: context.wrap_socket(sock, server_side=True), path
 
     def test_responses(self) -> None:
-        """A redirect, an interim response, chunks, and a body that ends with the connection."""
+        """
+        The blocking client follows a redirect, skips a C{100 Continue}, and reads both a chunked body and one that ends
+        with the connection.
+        """
         self.serve(
             b"HTTP/1.1 307 Moved\r\nLocation: /v1/b?c\r\nContent-Length: 0\r\n\r\n",
             b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n",
@@ -91,14 +94,14 @@ class SocketTests(SynchronousTestCase):
         self.assertEqual([self.head().split()[1] for _ in range(3)], [b"/v1/a", b"/v1/b?c", b"/v1/a"])
 
     def test_brokenResponses(self) -> None:
-        """Each one is an error of the client."""
+        """A response that is not HTTP, is truncated or is missing raises L{Unreachable} with the cause."""
         chunks = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ntrue\r\n"
         for response, cause in ((b"hello\r\n", "malformed"), (OK[:-1], "EOF"), (chunks, "EOF"), (b"", "EOF")):
             self.serve(response)
             self.assertIn(cause, str(self.assertRaises(Unreachable, self.client().request, "GET", "/v1/a")))
 
     def test_noAgent(self) -> None:
-        """A watch of something that is no agent is not tried again."""
+        """A watch that gets HTML instead of JSON fails at once with an error about the address."""
         self.serve(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n<html>")
         self.assertIn("not the address", str(self.assertRaises(ClientError, next, self.client().kv.watch("a"))))
 
@@ -118,7 +121,9 @@ class SocketTests(SynchronousTestCase):
         self.assertTrue(self.heads.empty())
 
     def test_tunnel(self) -> None:
-        """TLS through a proxy, with a response of many records."""
+        """
+        With C{HTTPS_PROXY}, the client opens a tunnel with C{CONNECT} and reads a large response through it over TLS.
+        """
         start_tls, path = self.tls()
         large = b"HTTP/1.1 200 OK\r\nContent-Length: 300000\r\n\r\n" + bytes(300_000)
         self.serve(b"HTTP/1.1 200 Connected\r\n\r\n", start_tls, large, then_wait=True)

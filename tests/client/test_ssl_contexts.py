@@ -66,20 +66,25 @@ class VerifierTests(SynchronousTestCase):
                 return caller.getpeercert()
 
     def test_commentInRoot(self):
-        """An operator's root may have any text around it."""
+        """A TLS handshake succeeds even if the root's PEM text begins with a comment that is not ASCII."""
         self.credentials.roots = "# Müller\n".encode() + self.credentials.roots
         self.server = server_context(self.credentials, ["http/1.1"])
         self.assertIn(("URI", WEB), self.by_buffers("web")["subjectAltName"])
 
     def test_rightService(self):
+        """A caller that expects C{web} accepts the certificate of C{web}, over memory buffers and over a socket."""
         for connect in self.by_buffers, self.by_socket:
             self.assertIn(("URI", WEB), connect("web")["subjectAltName"])
 
     def test_otherService(self):
-        """Only the URI counts. A service chooses the DNS names of its certificate itself."""
+        """
+        A caller that expects C{bank} refuses the certificate of C{web}, although that has the ID of C{bank} as a DNS
+        name.
+        """
         for connect in self.by_buffers, self.by_socket:
             self.assertIn("/svc/web answers instead of", str(self.assertRaises(ssl.SSLError, connect, "bank")))
 
     def test_otherContext(self):
+        """The handshake fails with an explanation if the context class hands its connections to another context."""
         error = self.assertRaises(ssl.SSLError, self.by_buffers, "web", DelegatingContext)
         self.assertIn("has replaced ssl.SSLContext", str(error))

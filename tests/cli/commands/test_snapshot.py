@@ -79,7 +79,10 @@ class SurveyTests(SynchronousTestCase):
         self.assertEqual(sum(group.size for group in found.types.values()), len(STATE))
 
     def test_keys(self) -> None:
-        """Keys are grouped by their first parts; shorter keys are groups of their own."""
+        """
+        A survey counts keys in groups named by their first path segments, and a key with fewer segments is its own
+        group. With a prefix, only the keys that begin with it are counted.
+        """
         found = survey(io.BytesIO(STATE).read, KeyGrouping(2))
         self.assertEqual(
             {name: group.count for name, group in found.keys.items()}, {"app/one": 2, "app/two": 1, "solo": 1}
@@ -102,7 +105,7 @@ class SurveyTests(SynchronousTestCase):
 
     @given(st.binary(max_size=60))
     def test_anyBytes(self, data: bytes) -> None:
-        """Any bytes are counted or refused."""
+        """A survey of arbitrary bytes, with or without a valid header, raises no other error than L{BadMessage}."""
         for start in (b"", HEADER):
             with contextlib.suppress(BadMessage):
                 survey(io.BytesIO(start + data).read, KeyGrouping())
@@ -110,7 +113,7 @@ class SurveyTests(SynchronousTestCase):
     @settings(max_examples=tries(5))
     @given(st.dictionaries(st.binary(max_size=4) | st.integers(), st.integers() | st.binary(max_size=9), max_size=3))
     def test_anyKey(self, value: dict[object, object]) -> None:
-        """A malformed record of a key is only counted."""
+        """A key-value record without a C{Key} field is counted under its type, but belongs to no group of keys."""
         packed = msgpack.packb(
             {
                 k: v if not isinstance(v, int) else v % 2**63
@@ -145,7 +148,10 @@ class DecodeTests(FileTestCase):
         return [(line["Type"], line["Data"]) for line in lines]
 
     def test_securedCluster(self) -> None:
-        """The rows of a secured cluster are hidden, and other metadata is not."""
+        """
+        C{snapshot decode} prints C{<hidden>} for the value of the system metadata C{txconsul/secure/cluster}, and the
+        real value for other system metadata.
+        """
         keys = ("txconsul/secure/cluster", "virtual-ips")
         shown = self.decoded(*(record(Command.SYSTEM_METADATA, {"Key": name, "Value": "true"}) for name in keys))
         self.assertEqual([data["Value"] for _, data in shown], ["<hidden>", "true"])
@@ -172,7 +178,7 @@ class DecodeTests(FileTestCase):
 
     @given(st.sampled_from(sorted(Command)), st.binary(max_size=30))
     def test_damaged(self, command: Command, data: bytes) -> None:
-        """Any record is shown, or leads to an error."""
+        """If C{snapshot decode} fails on a record of arbitrary bytes, it reports an error about extracting the data."""
         outcome = invoke("snapshot", "decode", self.file(archive(HEADER + bytes([command]) + data)))
         if outcome.status:
             self.assertIn("Error extracting snapshot data: ", outcome.err)
@@ -215,7 +221,9 @@ class InspectTests(FileTestCase):
         self.assertEqual([line.split()[0] for line in some.out.decode().splitlines()[15:]], ["app", "----", "Total"])
 
     def test_json(self) -> None:
-        """-format=json shows the same as JSON; without -kvdetails there are no keys."""
+        """
+        C{snapshot inspect -format=json} prints the metadata and the sizes as JSON, and no keys without C{-kvdetails}.
+        """
         found = json.loads(invoke("snapshot", "inspect", "-format=json", self.file(archive())).out)
         self.assertEqual(
             found["Meta"], {"ID": "2-9-1700000000000", "Size": len(STATE), "Index": 9, "Term": 2, "Version": 1}
@@ -307,13 +315,15 @@ class SaveTests(FileTestCase):
         self.assertEqual(os.listdir(name.parent), ["a.snap"])
 
     def test_noTemporaryDirectory(self) -> None:
-        """A backup needs no room for the unpacked state."""
+        """C{snapshot save} succeeds even if the system's temporary directory does not exist."""
         name = self.folder() / "a.snap"
         self.patch(tempfile, "tempdir", self.mktemp())
         self.assertEqual(invoke("snapshot", "save", str(name), agent=self.agent(archive())).status, 0)
 
     def test_readableLeftover(self) -> None:
-        """The snapshot does not get the mode of a file that an earlier run has left."""
+        """
+        A saved snapshot has the mode 0600, even if an earlier run left a C{.unverified} file that anyone can read.
+        """
         name = self.folder() / "a.snap"
         Path(f"{name}.unverified").touch()
         os.chmod(f"{name}.unverified", 0o644)
@@ -335,7 +345,10 @@ class SaveTests(FileTestCase):
         self.assertEqual((name.read_bytes(), os.listdir(name.parent)), (archive(), ["a.snap"]))
 
     def test_expiringKeys(self) -> None:
-        """A warning says how many keys expire, for Consul would keep them. The field's name alone does not count."""
+        """
+        C{snapshot save} warns with the number of keys in the snapshot that have an expiry time. A key that only has the
+        text C{ExpiresAt} as its name and value is not counted.
+        """
         name = self.folder() / "a.snap"
         expiring = record(Command.KVS, {"Key": "a", "ExpiresAt": 1_800_000_000_000})
         named = record(Command.KVS, {"Key": "ExpiresAt", "Value": b"ExpiresAt"})
@@ -361,7 +374,10 @@ class SaveTests(FileTestCase):
             self.assertEqual((name.read_bytes(), os.listdir(name.parent)), (b"good", ["a.snap"]))
 
     def test_names(self) -> None:
-        """-append-filename puts words before the extension, in a fixed order."""
+        """
+        C{-append-filename} puts the chosen version, datacenter, node name or leader status before the file's extension,
+        in a fixed order. An unknown word adds nothing.
+        """
         folder = self.folder()
         for words, made in (
             ("version,dc,node", "a-1.21.4-dc1-n1.snap"),

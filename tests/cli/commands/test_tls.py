@@ -53,7 +53,10 @@ class TLSTests(SynchronousTestCase):
         return x509.load_pem_x509_certificate(Path(name).read_bytes())
 
     def test_authority(self) -> None:
-        """An authority may sign for five years. Only the owner can read its key, and it is not overwritten."""
+        """
+        C{tls ca create} writes a CA certificate that may sign for five years, and a key that only its owner can read.
+        The command refuses to run again while either file exists.
+        """
         outcome = self.made("ca", "create")
         self.assertEqual(outcome.out, b"==> Saved consul-agent-ca.pem\n==> Saved consul-agent-ca-key.pem\n")
         ca = self.certificate("consul-agent-ca.pem")
@@ -75,7 +78,10 @@ class TLSTests(SynchronousTestCase):
             self.assertIn("Error creating the certificate: ", self.refused("cert", "create", "-client", word))
 
     def test_names(self) -> None:
-        """Each kind has the names and the uses that agents look for."""
+        """
+        Server, client and CLI certificates each get the DNS names, addresses and common name of their kind, and those
+        from the flags. Server and client certificates are valid for both ends of a TLS connection.
+        """
         self.made("ca", "create")
         for kind, words, names, addresses, calls in (
             ("server", ["-node=n1"], ["n1.server.dc2.consul", "server.dc2.consul", "localhost"], ["127.0.0.1"], True),
@@ -94,7 +100,10 @@ class TLSTests(SynchronousTestCase):
                 self.assertEqual(set(extension(made, x509.ExtendedKeyUsage)), usages)
 
     def test_usable(self) -> None:
-        """An agent accepts the files. The next files get the next number."""
+        """
+        The files of C{tls cert create} load as an agent's TLS identity, and only the owner can read the key. A second
+        run writes files with the next number in their names.
+        """
         self.made("ca", "create")
         for number in range(2):
             outcome = self.made("cert", "create", "-client")
@@ -116,7 +125,9 @@ class TLSTests(SynchronousTestCase):
         self.assertEqual([one.value for one in domains or ()], ["example.org", "corp", "localhost"])
 
     def test_federated(self) -> None:
-        """An authority may have the cluster's ID in a name."""
+        """
+        C{tls ca create} puts C{-cluster-id} in lower case into a SPIFFE URI, and C{-common-name} into the subject.
+        """
         self.made("ca", "create", "-cluster-id=ABC", "-common-name=Mine")
         ca = self.certificate("consul-agent-ca.pem")
         uris = extension(ca, x509.SubjectAlternativeName).get_values_for_type(x509.UniformResourceIdentifier)

@@ -34,7 +34,7 @@ class TopTests(SynchronousTestCase):
     """Prepared answers."""
 
     def test_once(self) -> None:
-        """One request, one output without control characters."""
+        """C{top -once} prints the totals, a table by endpoint and a table by client, and exits with 0."""
         agent = FakeAgent({"GET /v1/txconsul/requests?seconds=2": answer(json.dumps(COUNTS))})
         outcome = invoke("top", "-once", agent=agent)
         self.assertEqual((outcome.status, outcome.out, outcome.err), (0, TABLES, ""))
@@ -64,7 +64,7 @@ class TopTests(SynchronousTestCase):
         self.assertIn("Error counting the requests: Unexpected response code: 500 (stopping)", outcome.err)
 
     def test_many(self) -> None:
-        """Long tables are cut, and nothing that a client sent controls the terminal."""
+        """C{top} shows 15 of 20 clients and says "(5 more)". Escape characters in their names are not printed."""
         rows = [
             {"Endpoint": "GET /v1/kv/", "Client": f"\x1b{number}", "Requests": 1, "Blocking": 0, "CPUTime": 1}
             for number in range(20)
@@ -76,7 +76,7 @@ class TopTests(SynchronousTestCase):
         self.assertNotIn(b"\x1b", out)
 
     def test_refused(self) -> None:
-        """An interval that the agent would refuse."""
+        """C{top} refuses an interval that is not a whole number of seconds from 1 to 60."""
         for interval in ("0s", "1500ms", "61s", "-1s"):
             outcome = invoke("top", f"-interval={interval}")
             self.assertEqual(outcome.status, 1)
@@ -87,7 +87,10 @@ class DoctorErrorTests(SynchronousTestCase):
     """Agents that give no diagnosis."""
 
     def test_errors(self) -> None:
-        """Status 1 is for a diagnosis that cannot be made; a missing permission is a finding."""
+        """
+        C{operator doctor} exits with 1 if the request fails or the agent lacks the route. If the token is refused, it
+        prints the missing permission as a finding and exits with 2.
+        """
         path = "GET /v1/txconsul/diagnosis"
         outcome = invoke("operator", "doctor", agent=FakeAgent())
         self.assertEqual((outcome.status, outcome.out), (1, b""))

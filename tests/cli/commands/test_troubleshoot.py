@@ -73,7 +73,10 @@ class TroubleshootTests(SynchronousTestCase):
         return outcome.out.decode()
 
     def test_upstreams(self) -> None:
-        """Inbound listeners are left out, and rejected ones are listed. Envoy does not get the token."""
+        """
+        C{troubleshoot upstreams} lists Envoy's upstreams by name and by IP address, including a listener that Envoy has
+        rejected, but no inbound listeners. The request to Envoy does not contain the ACL token.
+        """
         expected = (
             "==> Upstreams (explicit upstreams only) (2)\n\n  busy\n  prepared_query:near\n"
             "==> Upstream IPs (transparent proxy only) (2)\n"
@@ -105,7 +108,10 @@ class TroubleshootTests(SynchronousTestCase):
         self.assertIn(True, succeeded.values())
 
     def test_addresses(self) -> None:
-        """An address selects its filter chain."""
+        """
+        C{troubleshoot proxy -upstream-ip} reports on the cluster to which Envoy routes that address, or says that there
+        is none. The closing advice is printed only for the addresses that have a cluster.
+        """
         for address, line in (
             ("240.0.0.1", ' ✓ Healthy endpoints for cluster "db" for upstream "240.0.0.1" found\n'),
             ("10.0.0.2", ' ✓ Cluster "direct" is a passthrough cluster'),
@@ -117,7 +123,10 @@ class TroubleshootTests(SynchronousTestCase):
             self.assertEqual("If you are still experiencing issues" in output, "✓" in line)
 
     def test_failures(self) -> None:
-        """Each failure is reported once."""
+        """
+        C{troubleshoot proxy} prints exactly one line with C{!} for a bad or missing certificate, for rejected
+        configurations, and for unhealthy endpoints. An upstream without a listener or cluster is reported too.
+        """
         for changes, line in (
             ({"certificate": None}, "No certificates found"),
             ({"certificate": {**VALID, "expiration_time": "2021-01-01T00:00:00Z"}}, "Certificate chain is expired"),
@@ -174,7 +183,7 @@ class PortsTests(SynchronousTestCase):
                 self.assertEqual((outcome.status, outcome.out.decode()), (0, expected))
 
     def test_mistakes(self) -> None:
-        """Mistakes are errors, not closed ports."""
+        """C{troubleshoot ports} exits with 1 for a missing or unknown host, a Unix socket, or a port out of range."""
 
         def unknown(*_: object) -> None:
             raise socket.gaierror()

@@ -37,14 +37,17 @@ class WatchTests(SynchronousTestCase):
         return outcome.out.decode()
 
     def test_key(self) -> None:
-        """Without a program the data is shown once, four spaces a level."""
+        """
+        Without a program to run, C{watch} prints the key once as JSON indented by four spaces, or C{null} if it is
+        absent.
+        """
         shown = self.watch("-type=key", "-key=a", target="/v1/kv/a", body='[{"Key": "a", "Value": null, "Flags": 3}]')
         self.assertTrue(shown.startswith('{\n    "Key": "a",\n'), shown)
         self.assertEqual(json.loads(shown)["Flags"], 3)
         self.assertEqual(self.watch("-type=key", "-key=a", target="/v1/kv/a", body="", status=404), "null\n")
 
     def test_flags(self) -> None:
-        """Flags become parameters."""
+        """The flags of a service watch become query parameters of its request."""
         target = "/v1/health/service/web?dc=dc2&filter=x&passing=1&stale=&tag=a&tag=b"
         words = ["-type=service", "-service=web", "-tag=a", "-tag=b", "-passingonly=1", "-filter=x", "-stale"]
         self.assertEqual(self.watch(*words, "-datacenter=dc2", target=target, body="[]"), "[]\n")
@@ -85,7 +88,7 @@ class WatchTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.err), (1, expected))
 
     def test_programs(self) -> None:
-        """A program that fails or does not exist ends the command."""
+        """C{watch} exits with 1 and names the cause if its handler program fails, is killed or does not exist."""
         body = {"GET /v1/catalog/nodes": answer("[]")}
         for words, text in (
             (["exit 3"], "Error executing handler: exit status 3\n"),
@@ -113,7 +116,9 @@ class WatchTests(SynchronousTestCase):
         self.assertEqual(Path(name).read_text(), '{"web":["a b"]}\n7\n')
 
     def test_cursor(self) -> None:
-        """The program does not run again for the change in the cursor file."""
+        """
+        With C{-cursor-file}, a second C{watch} skips the data that the first has printed, and prints the next change.
+        """
         name = self.mktemp()
         words = ["watch", "-type=services", f"-cursor-file={name}"]
         outcome = invoke(
@@ -130,7 +135,7 @@ class WatchTests(SynchronousTestCase):
         self.assertEqual(json.loads(invoke(*words, agent=later).out), {"web": []})
 
     def test_cursorOfFailure(self) -> None:
-        """The next command repeats a program that has failed."""
+        """If the handler program fails, the next C{watch} with the same cursor file gets the same data again."""
         name = self.mktemp()
         words = ["watch", "-type=services", f"-cursor-file={name}"]
         answers = {"GET /v1/catalog/services": answer("{}")}
@@ -201,7 +206,7 @@ class CursorFileTests(SynchronousTestCase):
         self.assertEqual([one.name for one in folder.iterdir()], ["c"])
 
     def test_none(self) -> None:
-        """Without a file nothing is saved."""
+        """A cursor file with an empty name saves nothing, and loads an empty cursor."""
         CursorFile("").save(Cursor("d"))
         self.assertEqual(CursorFile("").load(), Cursor())
 
@@ -228,7 +233,7 @@ class ChildTests(SynchronousTestCase):
     """Programs that commands run."""
 
     def test_shell(self) -> None:
-        """The user's shell, or the system's."""
+        """A command runs in the shell that C{SHELL} names, or in C{/bin/sh} if that variable is not set."""
         self.assertEqual(shell_words(["a", "b c"], {}), ["/bin/sh", "-c", "a b c"])
         self.assertEqual(shell_words(["a"], {"SHELL": "/bin/bash"}), ["/bin/bash", "-c", "a"])
 
@@ -249,7 +254,10 @@ class ChildTests(SynchronousTestCase):
         self.assertEqual(list(map(signal.getsignal, numbers)), before)
 
     def test_descriptors(self) -> None:
-        """Only an inherited descriptor is passed on, and only to the program of a command."""
+        """
+        C{run_child} passes an open file to its program only if the descriptor is inheritable. By default,
+        C{start_program} does not pass on even an inheritable one.
+        """
         with open(os.devnull) as file:
             is_open = ["test", "-e", f"/dev/fd/{file.fileno()}"]
             self.assertEqual(run_child(is_open, PATH, b"", Interruptions()), 1)
@@ -272,7 +280,7 @@ class ChildTests(SynchronousTestCase):
         self.assertEqual(started[0].wait(), -signal.SIGTERM)
 
     def test_ends(self) -> None:
-        """The text for a program's end is Go's."""
+        """C{exit_message} gives no text for the status 0, and Go's wording for another status or a signal."""
         self.assertEqual(
             [exit_message(0), exit_message(3), exit_message(-15)], ["", "exit status 3", "signal: terminated"]
         )
