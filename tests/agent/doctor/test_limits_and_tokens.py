@@ -52,7 +52,10 @@ class NeverHealthyTests(SynchronousTestCase):
         return failing
 
     def test_limits(self):
-        """Each limit is set at one agent, and the requests go through the client agent."""
+        """
+        If a limit at its minimum makes requests through the client agent fail, the doctor reports a finding, both at
+        the leader and at the client agent. Each limit in C{KNOWN} does make its kind of request fail.
+        """
         limits = [*minimums()]
         for name, value in limits if TRIES_ALL else [*KNOWN, *Random(SEED_BASE).sample(limits, tries(5))]:
             is_of_server = name.startswith(("request_", "token_", "csr_", "rpc_handshake", "rpc_max_conns"))
@@ -96,6 +99,10 @@ class NeverHealthyTests(SynchronousTestCase):
         return failing
 
     def test_tokens(self):
+        """
+        After a client agent's DNS token is deleted, only DNS queries fail there, and the doctor reports a finding. With
+        C{TRIES_ALL}, each of the cluster's own tokens is deleted in turn, and any failing request must cause a finding.
+        """
         self.assertEqual(self.delete(("dc1", "DNS of agent client1"), ("dc1",)), {"DNS for dc1"})
         for key in self.secured(("dc1", "dc2"))[1] if TRIES_ALL else ():
             self.delete(key, ("dc1", "dc2"))

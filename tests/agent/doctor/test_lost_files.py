@@ -52,7 +52,10 @@ class LostFilesTests(SynchronousTestCase):
 
     @slow
     def test_each_file(self):
-        """Each file and folder that a start needs is missed until it is back. Those of Raft cannot be replaced."""
+        """
+        The agent warns while any file or folder that it needs for a start is missing. A copy ends the warning, except
+        for the files of Raft, which must be the originals. A C{node-id} file with another ID causes the warning too.
+        """
         with self.watched():
             path, aside = self.path, self.path.with_name("aside")
             snapshot = snapshots(path)[0]
@@ -71,7 +74,9 @@ class LostFilesTests(SynchronousTestCase):
 
     @slow
     def test_own_deletion(self):
-        """Segments that the server deletes during a comparison are not missed."""
+        """
+        Log segments that the server itself deletes while its files are being checked cause no warning of lost files.
+        """
         worker = Postponing()
         with self.watched(worker) as raft:
             before = [*self.path.glob("raft/*.log")]
@@ -82,7 +87,9 @@ class LostFilesTests(SynchronousTestCase):
 
     @slow
     def test_snapshot(self):
-        """The state can still be saved after the whole directory was deleted."""
+        """
+        A snapshot can still be saved after the whole data directory was deleted, and the agent warns of lost files.
+        """
         with self.watched() as raft:
             shutil.rmtree(self.path)
             sink = raft.snapshots.create(1000, 9, Configuration(), 1)
@@ -96,7 +103,10 @@ class OtherFilesTests(SynchronousTestCase):
         self.path.mkdir()
 
     def test_socket(self):
-        """A socket is not missed before the agent has opened it."""
+        """
+        The agent warns of a lost socket from the deletion of the socket's file until the file is back. There is no
+        warning before the file has existed for the first time.
+        """
         socket = self.path / "http.sock"
         files = SocketFiles([str(socket)], Inline(), self.warnings)
         for change, codes in ((str, ()), (socket.touch, ()), (socket.unlink, ("lost-socket",)), (socket.touch, ())):
@@ -105,7 +115,9 @@ class OtherFilesTests(SynchronousTestCase):
             self.assertEqual(self.warnings.codes, codes)
 
     def test_registration(self):
-        """A damaged one is missed until it is registered again."""
+        """
+        A stored service whose file was emptied is left out and reported as damaged, until the service is stored again.
+        """
         reports = []
         files = DefinitionFiles(str(self.path), on_damage=reports.append)
         web = PersistedService(service=NodeService(id="web", service="web"))

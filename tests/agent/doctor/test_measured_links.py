@@ -70,7 +70,10 @@ class PlainTests(LinkFaults, ProbeTestCase):
         self.client = self.start(1, 1)["client1"]
 
     def test_idle(self):
-        """Nothing is measured until the doctor is asked."""
+        """
+        An agent measures its link to the server only when the doctor is asked. On a healthy link, no ping is lost and
+        the large test message returns.
+        """
         runs, run = [], LinkProbe.run
         self.patch(LinkProbe, "run", lambda *arguments: runs.append(1) or run(*arguments))
         self.cluster.advance(60)
@@ -80,13 +83,19 @@ class PlainTests(LinkFaults, ProbeTestCase):
         self.assertEqual((link["Pings"], link["Lost"], link["LargeMessage"]), (FIRST_PINGS, 0, "returns"))
 
     def test_largeResponses(self):
-        """The server's report hangs too, but the server does not count as silent."""
+        """
+        If large writes from the server never reach the client agent, the doctor reports C{large-packets-dropped}, and
+        not C{no-servers}.
+        """
         self.drop_large(self.leader, self.client)
         self.assertEqual(self.examine(self.client), ["large-packets-dropped"])
         self.assertNotIn("no-servers", str(self.said["Findings"]))
 
     def test_largeRequests(self):
-        """The connections that hang are closed, and a repair shows at once."""
+        """
+        If large writes from the client agent never reach the server, the doctor reports C{large-packets-dropped}.
+        Repeated examinations do not pile up hanging connections, and the first one after a repair finds nothing.
+        """
         fault = self.drop_large(self.client, self.leader)
         self.assertEqual(self.examine(self.client), ["large-packets-dropped"])
         streams = self.cluster.wire.hosts[self.leader.name].streams
@@ -98,6 +107,10 @@ class PlainTests(LinkFaults, ProbeTestCase):
         self.assertEqual(self.examine(self.client), [])
 
     def test_olderServer(self):
+        """
+        If a server is too old to echo a large message, the doctor lists large packets from that server as not checked.
+        Large packets that are dropped on the way to the server are still reported.
+        """
         self.patch(link_probe, "ECHO_RELEASE", (99,))
         self.assertEqual(self.examine(self.client), [])
         self.assertIn("large packets from server1", str(self.said["NotChecked"]))
@@ -106,24 +119,33 @@ class PlainTests(LinkFaults, ProbeTestCase):
         self.assertEqual(self.examine(self.client), ["large-packets-dropped"])
 
     def test_busy(self):
-        """Late responses say nothing about leaders, reads or clocks."""
+        """
+        If the server's responses are 2.7 seconds late, the doctor only warns of a slow link. The probes that got no
+        response in time have the state C{unknown}.
+        """
         self.hold_up(self.leader, self.client, 2.7)
         self.assertEqual((self.examine(self.client), self.said["Verdict"]), (["slow-link"], "warning"))
         probes = self.said["Examination"]["Reports"][0]["Probes"]
         self.assertEqual({(probe["State"], probe["Error"][:11]) for probe in probes}, {("unknown", "no response")})
 
     def test_tooBusyForReport(self):
+        """
+        If the server's responses are six seconds late, longer than an examination lasts, the doctor only warns of a
+        slow link.
+        """
         self.hold_up(self.leader, self.client, 6)
         self.assertEqual((self.examine(self.client), self.said["Verdict"]), (["slow-link"], "warning"))
 
     def test_latePings(self):
-        """UDP is not blocked if responses only come too late for gossip's probes."""
+        """The doctor finds nothing wrong if all UDP datagrams arrive, but each is 0.35 seconds late."""
         self.patch(self.cluster.wire, "datagram_delays", lambda *_: [0.35])
         self.cluster.advance(10)
         self.assertEqual(self.examine(self.leader), [])
 
     def test_broadcastsAreKept(self):
-        """Neither the pings nor their responses use up the transmissions of a broadcast."""
+        """
+        Gossip broadcasts are still queued at both agents after 20 measuring pings between them have been answered.
+        """
         own, other = (agent.agent.pools.lan for agent in (self.client, self.leader))
         for pool in (own, other):
             pool.change_tags({**pool.tags, "new": "1"})
@@ -134,7 +156,7 @@ class PlainTests(LinkFaults, ProbeTestCase):
         self.assertTrue(own.core.swim.queued and other.core.swim.queued)
 
     def test_echo(self):
-        """A server returns no more than the doctor needs."""
+        """C{Status.Echo} returns a text of C{LARGE_BYTES}, and refuses a text that is one byte longer."""
         routing = self.client.agent.routing
         [server] = routing.router.locals()
 
@@ -157,7 +179,10 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
         self.assertEqual(runs, [])
 
     def test_loss(self):
-        """All links of one server share a finding, which a client agent gets from the servers' reports."""
+        """
+        If one server loses 15% of the packets to both other servers, the doctor at a client agent reports one
+        C{packet-loss} finding that names this server. The finding goes when the loss ends.
+        """
         self.start()
         lossy, others = self.followers[0].name, (self.leader.name, self.followers[1].name)
         for other in others:
@@ -169,7 +194,10 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
         self.until_found(self.client, None)
 
     def test_distance(self):
-        """A long link with a little loss is no fault. Each server of the other datacenter is measured."""
+        """
+        The doctor finds nothing wrong if the links to another datacenter have 120 ms of delay and 1% of loss. The
+        report lists each server of that datacenter, and the measured round trips are about 0.3 seconds.
+        """
         self.start(3, 0, ("dc1", "dc2"))
         for near in "123":
             for far in "123":
@@ -184,7 +212,10 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
         self.assertTrue(any(link["RoundTrip"] for link in remote))
 
     def test_handshake(self):
-        """Already the handshake is too large for the link to another datacenter."""
+        """
+        If writes above 700 bytes from another datacenter are dropped, which already stops the handshake, the doctor
+        reports C{large-packets-dropped} and names that datacenter.
+        """
         self.start(1, 0, ("dc1", "dc2"))
         self.cluster.advance(30)
         self.drop_large(self.cluster["dc2-server1"], self.leader, 700)
@@ -192,7 +223,10 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
         self.assertEqual(self.said["Findings"][0]["Datacenters"], ["dc2"])
 
     def test_pausedServer(self):
-        """A server that stops during the measurement has neither lost nor dropped packets."""
+        """
+        If the only server is paused during a measurement, the doctor reports C{no-servers}, and neither packet loss nor
+        dropped large packets.
+        """
         self.start(1)
         self.cluster.wire.conditions = Conditions(delay=0.02)
         self.cluster.clock.callLater(2.18, self.leader.pause, 20)
@@ -201,7 +235,10 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
         self.assertEqual(self.said["Findings"][0]["Problem"], "no-servers")
 
     def test_uncheckedToken(self):
-        """If the link keeps the token from being checked, the finding has no names."""
+        """
+        If the link is too slow for the caller's token to be checked, the doctor reports C{slow-link} in a limited
+        diagnosis that names no node.
+        """
         self.start(1)
         token = self.do(self.leader, "PUT", "acl/token", {})["SecretID"]
         self.hold_up(self.leader, self.client, 6)
@@ -210,7 +247,10 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
 
     @long_search
     def test_outsideWANPool(self):
-        """The leader's own view, that the other datacenter has failed, is only a consequence."""
+        """
+        If the leader's WAN gossip port (8302) is blocked, the doctor at a follower reports only C{outside-wan-pool} and
+        names the leader. The finding goes when the port is open again.
+        """
         self.start(3, 0, ("dc1", "dc2"))
         for other in self.cluster.agents:
             for kind in ("TCP", "UDP"):
@@ -226,7 +266,10 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
 @slow
 class SecuredLinkTests(LinkFaults, SecuredFaultTestCase):
     def test_healthy(self):
-        """The servers of both datacenters return a large message."""
+        """
+        In a healthy secured cluster, the server of each datacenter is pinged C{FIRST_PINGS} times and echoes the large
+        test message.
+        """
         self.start(1, 1, ("dc1", "dc2"))
         self.examine(self.client)
         links = [(link["Datacenter"], link["LargeMessage"], link["Pings"]) for link in self.measured()]
@@ -235,11 +278,17 @@ class SecuredLinkTests(LinkFaults, SecuredFaultTestCase):
 
 class RuleTests(SynchronousTestCase):
     def test_lossy(self):
+        """
+        A link is lossy with 19 of 120 pings lost in 6 gaps, but neither with only 18 lost pings nor with only 5 gaps.
+        """
         for lost, gaps, expected in ((18, 18, False), (19, 6, True), (60, 5, False)):
             self.assertEqual(LinkMeasurement(pings=120, lost=lost, gaps=gaps).is_lossy, expected)
 
     def test_lateIsNotBlocked(self):
-        """Responses to the measurement show that a port is open, although other probes have timed out."""
+        """
+        Probes that time out cause a C{cut-link} finding, unless the node responds to an unfinished measurement of the
+        link. In that case, the diagnosis says that the link is still being measured.
+        """
         port = ClosedPort(node="b", address="b:1", purpose=RPC_PURPOSE, error="no response within 2 s")
         link = LinkMeasurement(node="b", responds=True, round_trip=SECOND, unfinished=True)
         for links, expected in (((), ["cut-link"]), ((link,), [])):

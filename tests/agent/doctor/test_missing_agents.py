@@ -47,7 +47,10 @@ class MissingTestCase(OperatedTestCase):
 class SecuredTests(MissingTestCase):
     @slow
     def test_restart(self):
-        """Only the agent that has neither left nor been removed is missed, also after a further restart."""
+        """
+        After the server restarts, the doctor reports a dead client agent as missing, but not agents that left or were
+        removed. The finding survives a further restart, and goes for good when the advised command is run.
+        """
         cluster = self.start(1, 3)
         server, (lost, left, removed) = cluster["server1"], cluster.clients
         self.ask(left, "PUT", "/v1/agent/leave")
@@ -69,7 +72,11 @@ class SecuredTests(MissingTestCase):
 
     @slow
     def test_restore_at_new_address(self):
-        """A client agent is missed until it gets the new address. When it then leaves, it is not missed again."""
+        """
+        After the server is restored from a snapshot at a new address, the doctor reports the client agent as missing
+        until that agent joins the new address. Once the agent has left, a restart of the server does not make it
+        missing again.
+        """
         cluster = self.start(1, 1)
         server, client = cluster["server1"], cluster["client1"]
         archive = self.ask(server, "GET", "/v1/snapshot").body
@@ -90,7 +97,10 @@ class SecuredTests(MissingTestCase):
         self.assertEqual(self.diagnosis(server)["Verdict"], "healthy")
 
     def test_never_joined(self):
-        """An agent is missed from its admission on. Its name needs a permission."""
+        """
+        The doctor lists an agent that died right after its admission as not seen. A caller without C{node:read} gets
+        the number of such agents, but no name.
+        """
         cluster = self.start(1, 0)
         server, client = cluster["server1"], cluster.add(server=False)
         client.invitation = cluster.invite()
@@ -106,7 +116,7 @@ class SecuredTests(MissingTestCase):
 
     @slow
     def test_removed_server(self):
-        """A failed server is no longer missed when an operator has removed it."""
+        """The doctor stops reporting a failed server after C{remove-agent}, and only reports that two voters remain."""
         self.start(3, 0)
         lost, other = self.followers()
         lost.kill()
@@ -116,7 +126,11 @@ class SecuredTests(MissingTestCase):
 
     @slow
     def test_datacenter(self):
-        """A trusted datacenter is not known to work until it is seen, and soon is a finding."""
+        """
+        If a trusted datacenter has not been seen since the server restarted, the diagnosis is incomplete and the link
+        is unreachable. A minute later a finding names the datacenter, and the verdict is healthy once its server is
+        back.
+        """
         cluster = self.start(1, 0, datacenters=("dc1", "dc2"))
         server = cluster["server1"]
         for datacenter in ("dc1", "dc2"):
@@ -135,7 +149,10 @@ class SecuredTests(MissingTestCase):
 class PlainTests(MissingTestCase):
     @slow
     def test_restart(self):
-        """Without records, the catalog says which client agents should be there."""
+        """
+        After the server of an unsecured cluster restarts, the doctor reports a dead client agent as missing, but not
+        one that left. The advised command makes the verdict healthy again.
+        """
         self.cluster, self.token = MemoryCluster(1, 2).start(), ""
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(1)

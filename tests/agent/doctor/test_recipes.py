@@ -74,6 +74,10 @@ class DiskRecipes(Operator):
         return self.command(self.server, *[values.get(word, word) for word in words[1:]])
 
     def test_mostServersAreLost(self):
+        """
+        After two of three servers are lost, the documented commands let the last server go on alone. The printed next
+        steps fit the kind of cluster, and all is healthy once the others have restarted with empty data directories.
+        """
         compare, go_on, *secured = commands("Most servers are lost")
         for server in self.others:
             server.kill()
@@ -90,6 +94,10 @@ class DiskRecipes(Operator):
         self.until_healthy()
 
     def test_differentData(self):
+        """
+        A server that lacks one key is detected by C{verify-state}, and has the same state as the others after a restart
+        with an empty data directory.
+        """
         server = self.others[0]
         server.agent.server.store.tables.kv.remove(min(KEYS).encode())
         self.assertTrue(self.server.do("PUT", "txconsul/verify-state", token=self.root)["Differences"])
@@ -99,7 +107,10 @@ class DiskRecipes(Operator):
         self.assertIn("The states are equal", self.command(self.server, "doctor", "-verify-state"))
 
     def test_damagedFiles(self):
-        """A server that cannot start gets everything from the leader."""
+        """
+        A server with a damaged vote file fails to start, and gets all data back when it starts with an empty data
+        directory.
+        """
         server = self.others[0]
         self.cluster.result(server.stop())
         (server.data / "raft/vote").write_bytes(b"damaged")
@@ -119,7 +130,10 @@ class PlainDiskTests(DiskRecipes, DeploymentTestCase):
             server.start()
 
     def test_lessProtection(self):
-        """The operator confirms a weaker setting. A secured agent refuses those."""
+        """
+        After a restart with the ACL policy changed from C{deny} to C{allow}, the doctor reports C{weaker-acls}. The
+        finding goes when the operator deletes the documented file and reloads.
+        """
         self.edit(self.server, "acl", '"deny"', '"allow"')
         self.restart(self.server)
         self.until_found(self.server, "weaker-acls")
@@ -148,7 +162,10 @@ class MemoryRecipes:
     """The recipes that need no files."""
 
     def test_fullDisk(self):
-        """No restart is needed."""
+        """
+        While the leader's disk is full, a write fails and the doctor reports C{full-disk}. When there is room again,
+        the finding goes and writes work, without a restart.
+        """
         self.start(1)
         self.leader.disk.full = True
         self.assertEqual(self.client.ask("PUT", f"/v1/kv/a?token={self.token}").status, 500)
@@ -158,7 +175,10 @@ class MemoryRecipes:
         self.do(self.client, "PUT", "kv/a")
 
     def test_keyOfMesh(self):
-        """Both datacenters get a root with the new key. Python does what the page does with openssl and jq."""
+        """
+        The documented commands that replace the key of the mesh's CA give both datacenters the same new root
+        certificate, and the doctor finds nothing wrong. The test does in Python what the page does with openssl and jq.
+        """
         self.start(1, 0, ("dc1", "dc2"))
         _, read, write, _ = commands("Replace the key", "mesh/certificates.md")
         configuration = json.loads(self.command(self.leader, *shlex.split(read.partition("|")[0])[1:]))
@@ -180,6 +200,10 @@ class SecuredMemoryTests(MemoryRecipes, SecuredFaultTestCase):
 class PlainMemoryTests(MemoryRecipes, FaultTestCase):
     @slow
     def test_twoClusters(self):
+        """
+        If a server that has formed its own cluster is joined to another, the doctor reports C{separate-clusters}. After
+        a restart without its data and without C{bootstrap_expect}, the server votes and the finding is gone.
+        """
         self.start(3, 0)
         other = self.followers[0]
         self.do(other, "PUT", "agent/leave")
@@ -202,7 +226,10 @@ class PlainMemoryTests(MemoryRecipes, FaultTestCase):
 
 class TableTests(SynchronousTestCase):
     def test_complete(self):
-        """Each section with commands or numbered steps has a test."""
+        """
+        Each section of the troubleshooting page that has commands or numbered steps is in C{RECIPES}, except "Ask the
+        doctor". Each heading and test that C{RECIPES} names exists.
+        """
         found = {heading for heading, text in sections().items() if re.search(r"(?m)^( *\$ |1\. )", text)}
         self.assertEqual(found - {"Ask the doctor", *RECIPES}, set())
         tests = Path(__file__).read_text() + Path(__file__).with_name("test_advice.py").read_text()

@@ -45,7 +45,10 @@ def with_token(secret):
 
 class FindingTests(SynchronousTestCase):
     def test_reference(self):
-        """A secret with a reference is reported by its accessor ID, and is critical if it has nothing else."""
+        """
+        A token whose secret contains a reference such as C{${file:root}} is reported by its accessor ID, without the
+        secret. The finding is critical if the secret is only the reference, and otherwise a warning.
+        """
         for secret, severity in (
             ("${file:root}", "critical"),
             ("${env:root}", "critical"),
@@ -67,7 +70,10 @@ class FindingTests(SynchronousTestCase):
         self.assertEqual((len(findings_in(state)), findings_in(state, has_acls=False)), (2, []))
 
     def test_hiddenACLObjects(self):
-        """Tokens and binding rules are only counted for a caller without C{acl:read}."""
+        """
+        For a caller without C{acl:read}, findings give the number of affected tokens and binding rules, but do not name
+        them.
+        """
         state = with_token("${file:root}").method().binding_rule(selector="value.claim != b")
         token, rule = findings_in(state, permitted("operator:read"))
         for finding in (token, rule):
@@ -84,14 +90,17 @@ class FindingTests(SynchronousTestCase):
         self.assertNotIn("secret", repr(finding))
 
     def test_limit(self):
-        """A report names a limited number of objects."""
+        """A finding names at most C{NAMED_MAX} objects, and says how many more there are."""
         state = State()
         for number in range(NAMED_MAX + 1):
             state.entry("terminating-gateway", f"g{number}", Services=WITHOUT_TLS)
         self.assertIn("1 more is not named", findings_in(state)[0].cause)
 
     def test_whoseReport(self):
-        """The leader's report counts, and a follower's only if the leader does not search its objects."""
+        """
+        A follower's warnings about stored objects become a finding only if the leader's report has no result of its own
+        search.
+        """
         found = ObjectWarnings(config_entries=WarnedObjects(count=1))
         follower = AgentReport(address="f", leader="l", object_warnings=found)
         for of_leader, count in ((ObjectWarnings(), 0), (None, 1)):
@@ -116,7 +125,7 @@ class ClusterTests(FaultTestCase):
             self.assertIn("list.grups", self.warning(agent, "acl/binding-rule", wrong))
 
     def test_failedRead(self):
-        """A rule is written without a warning if its method cannot be read afterwards."""
+        """Writing a binding rule succeeds without a warning if the read of its auth method fails afterwards."""
         self.start(1)
         self.do(self.leader, "PUT", "acl/auth-method", {**METHOD, "Config": KEYS})
 
@@ -129,7 +138,10 @@ class ClusterTests(FaultTestCase):
         self.assertEqual(self.warning(self.client, "acl/binding-rule", RULE), "")
 
     def test_commands(self):
-        """The commands that write entries and binding rules print the warning."""
+        """
+        C{config write} prints the warning about a gateway's service without TLS. C{acl binding-rule create} and
+        C{update} print the warning about an unmapped claim once.
+        """
         self.start(1)
         self.do(self.leader, "PUT", "acl/auth-method", METHOD)
         file = self.folder / "entry.json"
@@ -141,7 +153,10 @@ class ClusterTests(FaultTestCase):
             self.assertEqual(printed.count("Warning: The auth method"), 1)
 
     def test_mappingRemoved(self):
-        """The doctor names a rule for as long as its method lacks the mapping."""
+        """
+        The doctor names a binding rule for as long as its auth method does not map the claim that the rule's selector
+        uses.
+        """
         self.start()
         self.do(self.client, "PUT", "acl/auth-method", METHOD)
         id = self.do(self.client, "PUT", "acl/binding-rule", RULE)["ID"]

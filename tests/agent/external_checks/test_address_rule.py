@@ -37,6 +37,10 @@ def nat64_forms(address: str) -> list[str]:
 
 class RuleTests(SynchronousTestCase):
     def test_table(self):
+        """
+        For each list of allowed networks, L{AddressRule} accepts exactly the addresses in the table. Loopback and
+        link-local addresses need an entry of their own, which a wide network such as C{0.0.0.0/0} does not replace.
+        """
         local = "127.0.0.1 127.9.9.9 ::1 ::1%lo ::ffff:127.0.0.1 ::ffff:7f00:1 ::127.0.0.1 169.254.1.1 fe80::1%eth0"
         local += " ::ffff:169.254.1.1 64:ff9b::169.254.1.1 fd00:ec2::254 100.100.100.200"
         never = "0.0.0.0 0.1.2.3 :: ::ffff:0.0.0.0 224.0.0.1 ff02::1 255.255.255.255 127.1 name"
@@ -64,7 +68,10 @@ class RuleTests(SynchronousTestCase):
             self.assertEqual(AddressRule([]).refusal(address), "")
 
     def test_embedded(self):
-        """An IPv6 address that leads to a refused IPv4 address is refused too. One that leads to another is not."""
+        """
+        An IPv6 address that embeds a refused IPv4 address, as NAT64 and tunnels do, is refused unless a narrow entry
+        allows it. An IPv6 address that embeds an ordinary IPv4 address is accepted.
+        """
         rule = AddressRule([])
         for address in METADATA_IPV4.split():
             for form in (*standard_forms(address), *nat64_forms(address)):
@@ -82,7 +89,10 @@ class RuleTests(SynchronousTestCase):
 
 class NetworkTests(ExternalTestCase):
     def test_every_type(self):
-        """Nothing reaches a link-local host or the agent's own ports, by any type of check. No program is run."""
+        """
+        External checks of a link-local host or of the agent's own ports are not run, whatever their type. Neither are
+        script, TTL, Docker and alias checks. Each has the status C{warning} and says that no agent runs it.
+        """
         self.launch({"server1": {}}, clients=0, enable_script_checks=True)
         hidden, reached = CheckedSite(self.cluster.wire, "hidden", "169.254.1.1"), []
         self.patch(hidden, "buildProtocol", reached.append)
@@ -105,13 +115,19 @@ class NetworkTests(ExternalTestCase):
         self.assertEqual(set(self.not_run()), {*definitions, "externalNodeHealth"})
 
     def test_unix(self):
+        """
+        L{RestrictedNetwork} refuses to connect to a Unix socket with L{CannotDial}, although a server listens there.
+        """
         self.launch({}, clients=0)
         network = RestrictedNetwork(self.site.host, AddressRule([]))
         self.site.host.listen("unix:socket", self.site)
         self.failureResultOf(network.connect("unix:path=socket", Factory()), CannotDial)
 
     def test_names(self):
-        """A name is resolved once for each connection, also after a redirect. Its allowed addresses are tried."""
+        """
+        An HTTP check resolves its host name once for each connection and tries only the allowed addresses. If the name
+        has only a link-local address after a redirect, no request goes there and the output says why.
+        """
         self.launch({"server1": {}}, clients=0)
         hidden = CheckedSite(self.cluster.wire, "hidden", "169.254.1.1")
         responses = [["169.254.1.1", "10.20.9.9", "10.20.0.5"], ["169.254.1.1"]]
@@ -125,7 +141,7 @@ class NetworkTests(ExternalTestCase):
         self.assertIn("169.254.1.1 is a link-local address", self.checks("Output")["c"])
 
     def test_nothing_of_the_agent(self):
-        """A request has no token of the agent, and does not go to the proxy of its environment."""
+        """The request of an external HTTP check does not contain the agent's token, and ignores C{HTTP_PROXY}."""
         self.patch(os, "environ", {**os.environ, "HTTP_PROXY": "http://proxy:80", "NO_PROXY": "", "no_proxy": ""})
         self.launch({"server1": {}}, clients=0, acl=acl())
         proxy = CheckedSite(self.cluster.wire, "proxy", "10.20.0.6")

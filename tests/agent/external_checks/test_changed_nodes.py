@@ -23,14 +23,17 @@ class EndedChecksTests(ExternalTestCase):
         return [line.split('node="')[1].split('"')[0] for line in self.lines("nothing runs the checks")]
 
     def test_registration(self):
-        """The log warns once, however often that is repeated."""
+        """
+        If a registration removes C{external-node} from a node with checks, the log warns that nothing runs them. The
+        warning appears only once, although this happens three times.
+        """
         for _ in range(3):
             self.register({"c": "http://db/"})
             self.register({}, meta=None, service="second")
         self.assertEqual(self.warned(), ["db"])
 
     def test_transaction(self):
-        """Only a transaction that succeeds is reported."""
+        """A transaction that removes C{external-node} from a node logs the warning only if the transaction succeeds."""
         write = {"Node": {"Verb": "set", "Node": {"Node": "db", "Address": SILENT}}}
         self.register({"c": "http://db/"})
         failed = ask(self.cluster.leader(), "PUT", "txn", [write, {"KV": {"Verb": "get", "Key": "missing"}}])
@@ -39,7 +42,10 @@ class EndedChecksTests(ExternalTestCase):
         self.assertEqual(self.warned(), ["db"])
 
     def test_harmless(self):
-        """Nothing is logged if the checks go on, were never run, or are deleted."""
+        """
+        A write causes no warning about abandoned checks if the node stays external, is deleted, or had no checks that
+        were run as external checks.
+        """
         for node in ("repeated", "skipped", "deleted"):
             self.register({"c": "http://db/"}, node)
         self.register({}, "repeated", EXTERNAL | {"rack": "1"})
@@ -56,7 +62,10 @@ class EndedChecksTests(ExternalTestCase):
         self.assertEqual(self.warned(), [])
 
     def test_restart(self):
-        """A server that applies its log again does not repeat the warning."""
+        """
+        A restarted server that applies its Raft log again does not repeat the warning that nothing runs a node's
+        checks.
+        """
         self.register({"c": "http://db/"})
         self.register({}, meta=None)
         server = self.cluster.leader()
@@ -76,7 +85,10 @@ class LeftoverProbeTests(ExternalTestCase):
 
     @slow
     def test_switchedOff(self):
-        """The check of the ping goes, and returns when it is switched on again. Other checks stay."""
+        """
+        A node's ping check is removed when C{external-probe} is set to false or left out, and returns when it is set to
+        true. The node's other check stays.
+        """
         self.launch({"client1": {"node_probe_interval": "1s"}}, clients=1)
         for off in (EXTERNAL | {"external-probe": "false"}, EXTERNAL):
             self.register({"c": "http://db/"}, meta=PROBED, address=SILENT)
@@ -104,7 +116,9 @@ class LeftoverProbeTests(ExternalTestCase):
         self.assertEqual({node for node in (*kept, "db") if self.checks(node=node)}, set(kept))
 
     def test_esm(self):
-        """A leftover ping check stays while consul-esm is registered."""
+        """
+        A leftover ping check stays while consul-esm is registered, and is removed after consul-esm is deregistered.
+        """
         self.launch({"server1": {}}, clients=0)
         self.register({}, "monitor", {}, service="consul-esm")
         self.leave_probe()
@@ -116,7 +130,8 @@ class LeftoverProbeTests(ExternalTestCase):
 
     def test_permission(self):
         """
-        A leftover ping check stays where no agent's token may write the node, and delays no other removal for long.
+        Of three leftover ping checks, only the one on the node that the agent's token may write is removed. The other
+        two do not block that removal, even with C{_REMOVALS_MAX} set to 1.
         """
         self.patch(check_assignments, "_REMOVALS_MAX", 1)
         self.launch({}, clients=0, acl=acl(), disable_coordinates=True)
@@ -151,16 +166,18 @@ class NewTargetTests(ExternalTestCase):
         self.assertEqual(self.checks(), {})
 
     def test_definition(self):
-        """With another target, the service gets the whole time."""
+        """When a critical check gets another target, the five minutes until its service is removed begin again."""
         self.fail_twice(self.register_check, "db:81", "db:82")
         self.assertRemovedLater("c")
 
     def test_address(self):
-        """With another address, a node that is pinged gets the whole time."""
+        """
+        When a node that does not answer pings gets another address, the five minutes until its removal begin again.
+        """
         self.fail_twice(lambda address: self.register({}, meta=PROBED, address=address), SILENT, "10.20.0.98")
         self.assertRemovedLater(PROBE)
 
     def test_sameTarget(self):
-        """A repeated registration does not extend the time."""
+        """Registering a critical check again with the same target does not postpone the removal of its service."""
         self.fail_twice(self.register_check, "db:81", "db:81")
         self.assertEqual(self.checks(), {})

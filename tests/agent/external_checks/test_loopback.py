@@ -14,7 +14,10 @@ from txconsul.testing import TestServer
 
 class LoopbackTests(PeerCase):
     async def test_traffic(self):
-        """Checks pass and fail. A server that demands the agent's client certificate does not get it."""
+        """
+        External TCP and HTTPS checks pass over real sockets. The check of a server that demands a client certificate is
+        critical, because external checks do not present the agent's certificate.
+        """
         files = Files.files(self, CLIENT, CA)
         settings = {"enabled": True, "allowed_cidrs": ["127.0.0.1/32"], "ca_file": files["ca_file"]}
         configuration = {"external_checks": settings, "enable_agent_tls_for_checks": True}
@@ -43,7 +46,7 @@ class LoopbackTests(PeerCase):
         self.forget_tls_errors()
 
     async def test_ping(self):
-        """The reply comes. trial would report a socket that is left open."""
+        """L{ping} of 127.0.0.1 gets a reply. If it left its socket open, trial would report that."""
         try:
             replied = ping(reactor, "127.0.0.1")
         except CannotPing as error:

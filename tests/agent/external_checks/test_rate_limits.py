@@ -33,7 +33,10 @@ class ReserveTests(ExternalTestCase):
 
     @slow
     def test_results(self):
-        """Agents keep their shares and write their results."""
+        """
+        While a client floods the leader beyond its write limit, an agent keeps running its external check and still
+        writes the new status to the catalog.
+        """
         self.launch({"client1": {}}, servers=3, clients=1)
         self.register({"c": "http://db/"})
         self.cluster.advance(4)
@@ -44,7 +47,10 @@ class ReserveTests(ExternalTestCase):
         self.assertEqual((self.checks(), self.lines("Stopping 1 external checks")), ({"c": "critical"}, []))
 
     def test_noExemption(self):
-        """A limit that refuses every write refuses results too."""
+        """
+        With a write limit of 0, the new result of an external check does not reach the catalog, and the agent logs
+        that.
+        """
         self.launch({"server1": {}}, clients=0)
         self.register({"c": {"HTTP": "http://db/", "Interval": "1s"}})
         self.cluster.advance(4)
@@ -55,7 +61,10 @@ class ReserveTests(ExternalTestCase):
         self.assertTrue(self.lines("Cannot write results of external checks"))
 
     def test_onlyAssigned(self):
-        """A transaction gets the reserve only if it keeps to the share of the agent that has sent it."""
+        """
+        For rate limiting, the leader treats a transaction as C{MAINTENANCE} only if all its operations concern checks
+        and nodes that are assigned to the sending agent. Any other transaction, including an empty one, is C{ORDINARY}.
+        """
         self.launch({"server1": {}}, clients=0)
         self.register({"c": "http://db/", "written": {}})
         self.cluster.advance(4)
@@ -86,7 +95,10 @@ class ReserveTests(ExternalTestCase):
 
     @slow
     def test_beforeLeader(self):
-        """Other agents go by the sender's name alone. A leader that has assigned nothing gives no reserve."""
+        """
+        For rate limiting, a follower or client agent treats a transaction as C{MAINTENANCE} if it names the agent that
+        ran the checks. A leader that has assigned no checks treats it as C{ORDINARY}.
+        """
         self.launch({}, servers=2, clients=1)
         leader = self.cluster.leader()
         ops = (TxnOp(check=TxnCheckOp(verb="cas", check=HealthCheck(node="db", check_id="c"))),)

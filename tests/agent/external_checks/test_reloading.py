@@ -11,7 +11,10 @@ from txconsul.testing import MemoryCluster
 @slow
 class ReloadTests(SynchronousTestCase):
     def test_otherNodeName(self):
-        """The agent runs the checks under its present name."""
+        """
+        A reload that enables external checks and also changes C{node_name}, which needs a restart, still gets the
+        checks run.
+        """
         with MemoryCluster() as cluster:
             server = cluster["server1"]
             server.configuration.update(node_name="other", external_checks={"enabled": True})

@@ -21,7 +21,10 @@ class ResultTests(ExternalTestCase):
 
     @slow
     def test_writes(self):
-        """Only changes are written, many at once, and a new output alone only after check_update_interval."""
+        """
+        A second run of 210 external checks writes nothing to Raft if only their output changes. When all become
+        critical, that takes at most six log entries. No connection to the checked site stays open.
+        """
         self.launch({"client1": {}}, clients=1, disable_coordinates=True)
         self.register({f"c{number}": "http://db/" for number in range(210)})
         self.cluster.advance(4)
@@ -35,6 +38,7 @@ class ResultTests(ExternalTestCase):
         self.assertEqual(self.site.host.streams, {})
 
     def test_output(self):
+        """A check's new output reaches the catalog after C{check_update_interval}, cut to C{OutputMaxSize}."""
         self.launch({"server1": {}}, clients=0, check_update_interval="20s")
         self.register({"c": {"HTTP": "http://db/", "Interval": "5s", "OutputMaxSize": 60}})
         self.cluster.advance(4)
@@ -43,7 +47,10 @@ class ResultTests(ExternalTestCase):
         self.assertRegex(self.checks("Output")["c"], r"^HTTP GET .*x \.\.\. \(captured 60 of")
 
     def test_thresholds(self):
-        """The example of consul-esm's README, and the way back."""
+        """
+        With a critical threshold of 3, a check turns critical when its failures outnumber its successes by four, as in
+        consul-esm's README. With a passing threshold of 1, it passes again at the second success.
+        """
         self.launch({"server1": {"critical_threshold": 3, "passing_threshold": 1}}, clients=0)
         self.register({"c": "http://db/"})
         statuses = ""
@@ -55,7 +62,10 @@ class ResultTests(ExternalTestCase):
         self.assertEqual(statuses, "ppppppppc" + "cp")
 
     def test_changed_meanwhile(self):
-        """A result that is on its way changes nothing that was deleted or changed, and delays no other result."""
+        """
+        A delayed result is dropped if its node was deleted, its check redefined or its node's address changed in the
+        meantime. The delayed results for an unchanged node are written promptly.
+        """
         self.launch({"server1": {"node_probe_interval": "5s"}}, clients=0)
         for node in ("gone", "changed", "moved", "kept"):
             self.register({"c": "http://db/"}, node, PROBED)
@@ -77,7 +87,10 @@ class ResultTests(ExternalTestCase):
         self.assertEqual((self.checks(node="gone"), self.ask("GET", "catalog/node/gone")), ({}, None))
 
     def test_registered_again(self):
-        """A registration that resets the status is corrected at once, not after the interval."""
+        """
+        If registering a failing check again resets its status, the check is critical again within seconds, although its
+        interval is an hour.
+        """
         self.launch({"server1": {}}, clients=0)
         self.site.status = 500
         for _ in range(2):
@@ -87,7 +100,10 @@ class ResultTests(ExternalTestCase):
 
     @slow
     def test_removal(self):
-        """A service and then its node are removed. The time counts on at another agent, with any time of day."""
+        """
+        A service and later its node are removed when their checks have been critical for too long. The time keeps
+        counting when another agent takes over and the leader's clock jumps. A node whose check no agent may run stays.
+        """
         settings = {"node_reconnect_timeout": "4m"}
         self.launch({"client1": settings})
         self.register(

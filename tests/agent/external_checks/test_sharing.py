@@ -43,7 +43,10 @@ class TakeoverTests(ExternalTestCase):
 
     @slow
     def test_client_agents(self):
-        """One dies, hangs, or loses the servers but still reaches the node. It gets its share again."""
+        """
+        When a client agent dies, hangs or is cut off from the server, the other agent takes over its external checks
+        within 15 seconds. After the repair, both share the checks again, and all checks pass.
+        """
         self.launch({"client1": {}, "client2": {}})
         self.register(SLOW)
         agent = self.cluster["client1"]
@@ -63,7 +66,10 @@ class TakeoverTests(ExternalTestCase):
 
     @slow
     def test_leader(self):
-        """The leader has a share itself, and its machine is lost."""
+        """
+        When the leader, which runs some external checks itself, loses power, the other agents take them over within 15
+        seconds and no check is left without an agent.
+        """
         names = ["server1", "server2", "server3", "client1"]
         self.launch({name: {} for name in names}, servers=3, clients=1)
         self.register(SLOW)
@@ -75,7 +81,11 @@ class TakeoverTests(ExternalTestCase):
 
     @slow
     def test_networks(self):
-        """A check goes to the agent that may reach its address, also when the address of a name changes."""
+        """
+        External checks run on the agent whose C{allowed_cidrs} contain the target's address, and move when that address
+        changes. When no such agent is left, the checks have the status C{warning}, and their output and the doctor say
+        why.
+        """
         self.launch({"client1": {"allowed_cidrs": ["10.20.0.0/16"]}, "client2": {"allowed_cidrs": ["10.30.0.0/16"]}})
         self.register(QUICK)
         self.cluster.advance(5)
@@ -94,7 +104,10 @@ class TakeoverTests(ExternalTestCase):
 
     @slow
     def test_permissions(self):
-        """An agent gets only checks that its token may write, and the doctor names one that may write none."""
+        """
+        An agent runs only the external checks that its token may write. The log and the doctor report an agent that may
+        write none, and the log reports a token that lacks C{node:write}.
+        """
         self.launch({}, acl=acl())
         own = 'node_prefix "client" { policy = "write" } node "db" { policy = "read" }'
         self.configure("client1", token=self.secret_for(own))
@@ -113,7 +126,10 @@ class TakeoverTests(ExternalTestCase):
         self.assertEqual(len(self.lines("lacks permission 'node:write'")), 1)
 
     def test_esm(self):
-        """Agents stand back while consul-esm is registered. It is a fault if none of its instances runs."""
+        """
+        Agents run no external checks while consul-esm is registered, and resume when it is deregistered. The doctor
+        reports checks that are not run if all instances of consul-esm are critical.
+        """
         self.launch({"client1": {}}, clients=1)
         self.register(QUICK)
         self.register({"ttl": {}}, "monitor", {}, service="consul-esm")
@@ -128,7 +144,7 @@ class TakeoverTests(ExternalTestCase):
         self.assertShared("client1")
 
     def test_refused_agents(self):
-        """The log says why an agent gets no share."""
+        """The log says why an agent gets no external checks: there are too many agents, or the servers are too old."""
         self.patch(check_assignments, "AGENTS_MAX", 1)
         self.launch({"client1": {}, "client2": {}})
         self.assertEqual(len(self.lines("at most 1 agents")), 1)
@@ -152,12 +168,12 @@ class NotRunTests(ExternalTestCase):
 
     @slow
     def test_stale(self):
-        """With C{?stale}, a follower has the leader's list."""
+        """With C{?stale}, a follower lists as not run only the check whose address no agent may reach."""
         self.assertEqual(set(self.not_run("stale", self.stale_follower())), {"far"})
 
     @slow
     def test_staleWithoutLeader(self):
-        """Without a leader, nothing runs any check."""
+        """With C{?stale}, a follower that has lost its leader lists all external checks as not run."""
         follower = self.stale_follower()
         for server in {*self.cluster.servers} - {follower}:
             server.kill()
@@ -166,7 +182,10 @@ class NotRunTests(ExternalTestCase):
 
     @slow
     def test_staleWithSilentLeader(self):
-        """A request with C{?stale} hardly waits for a leader that has lost power."""
+        """
+        With C{?stale}, a follower lists the checks that are not run within 1.5 seconds, although the leader has lost
+        power.
+        """
         follower = self.stale_follower()
         for server in {*self.cluster.servers} - {follower}:
             server.kill(silent=True)
@@ -175,7 +194,11 @@ class NotRunTests(ExternalTestCase):
         self.assertLess(self.cluster.clock.now - started, 1.5)
 
     def test_off(self):
-        """Only a definition on an external node is a fault. Other programs write the status of their checks."""
+        """
+        The doctor reports C{checks-not-run} only while an external node has a defined check and no agent has external
+        checks enabled. Checks without a definition or on an ordinary node are listed as not run, but cause no finding.
+        The list can be filtered by node or service, in any letter case.
+        """
         self.launch({}, clients=1)
         self.register({"written": {}}, "pod", {"external-source": "kubernetes"})
         self.register({"plain": "http://db/"}, "plain", {})

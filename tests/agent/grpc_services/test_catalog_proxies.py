@@ -29,7 +29,10 @@ class ConfigurationTests(GRPCTestCase):
         self.http("PUT", "catalog/register", registration("web", Upstreams=upstreams, **proxy))
 
     def test_changes(self) -> None:
-        """A follower sends the configuration with a certificate, and follows the catalog and the config entries."""
+        """
+        A follower sends Envoy the listeners, endpoints and certificate of a proxy in the catalog. Envoy gets updates
+        when the proxy's registration or a config entry changes, and none when an unrelated service is registered.
+        """
         self.start(clients=0)
         self.register()
         self.http("PUT", "catalog/register", registration("api", "10.9.0.2"))
@@ -51,7 +54,10 @@ class ConfigurationTests(GRPCTestCase):
         self.assertEqual([*envoy.has[ROUTE]], ["api"])
 
     def test_localityOfNode(self) -> None:
-        """A proxy without a locality has that of its node."""
+        """
+        A proxy without a locality of its own is sent the upstream instance in its node's zone, also after that zone
+        changes.
+        """
         self.start(1, 0)
         self.register()
         self.http(
@@ -71,7 +77,10 @@ class ConfigurationTests(GRPCTestCase):
             self.assertEqual(hosts(envoy), [nearest])
 
     def test_registeredLater(self) -> None:
-        """Envoy waits for its registration, and the log says so. After a deregistration it still gets intentions."""
+        """
+        An Envoy that connects before its proxy is registered waits, which is logged, and is served after the
+        registration. After the proxy is deregistered, a new intention still updates Envoy's listeners.
+        """
         self.start(1, 0)
         lines: list[str] = []
         globalLogPublisher.addObserver(note := lambda event: lines.append(formatEvent(event)))
@@ -91,7 +100,10 @@ class ConfigurationTests(GRPCTestCase):
 
     @slow
     def test_permissions(self) -> None:
-        """The token must write the proxy's service, for as long as the stream lasts."""
+        """
+        An Envoy stream whose token may not write the proxy's service ends with C{PERMISSION_DENIED} and gets nothing. A
+        stream that is being served ends with that status when its token is deleted.
+        """
         self.start(clients=0)
         self.register()
         token = self.token_for("web")
@@ -105,7 +117,10 @@ class ConfigurationTests(GRPCTestCase):
         self.assertEqual(own.status, StatusCode.PERMISSION_DENIED)
 
     def test_ownState(self) -> None:
-        """A follower needs the leader only for the certificate, and no query outlasts the stream."""
+        """
+        A follower serves an Envoy stream without any blocking query at the leader. After the stream ends, the follower
+        keeps only the one blocking query for the CA's roots.
+        """
         self.start(clients=0)
         self.register()
         follower, leader = self.follower.agent, self.leader.agent
@@ -118,7 +133,10 @@ class ConfigurationTests(GRPCTestCase):
         self.assertEqual(follower.context.blocking, 1)  # the roots, for all leaf certificates
 
     def test_localProxies(self) -> None:
-        """A server's own proxies come from its agent, and so do all those at a client agent."""
+        """
+        A server and a client agent both serve proxies that are registered with them, but a client agent does not serve
+        a proxy that is only in the catalog.
+        """
         self.start(1)
         self.register()
         service = {"Name": "local", "Port": 80, "Connect": {"SidecarService": {}}}
@@ -191,15 +209,24 @@ class OutdatedServerTests(GRPCTestCase):
         self.assertTrue(stream.is_served)
 
     def test_follower(self) -> None:
-        """See L{check_cut_off}."""
+        """
+        A follower that is cut off from the other servers ends its Envoy streams with C{RESOURCE_EXHAUSTED} after about
+        C{CONTACT_SECONDS_MAX}. New streams are refused until the network is repaired.
+        """
         self.check_cut_off(self.follower)
 
     def test_leader(self) -> None:
-        """See L{check_cut_off}: its time counts from the end of its leadership."""
+        """
+        A leader that is cut off from the other servers keeps its Envoy streams at first, and then ends them with
+        C{RESOURCE_EXHAUSTED}. New streams are refused until the network is repaired.
+        """
         self.check_cut_off(self.leader)
 
     def test_restarted(self) -> None:
-        """A server that has not caught up since its start refuses at once."""
+        """
+        A restarted server that cannot reach the others ends a new Envoy stream at once with C{RESOURCE_EXHAUSTED}, and
+        sends it nothing.
+        """
         server = self.follower
         server.kill()
         self.cut_off(server)
@@ -239,7 +266,10 @@ class SpreadingTests(GRPCTestCase):
 
     @slow
     def test_refused(self) -> None:
-        """A server refuses streams above its share. One that ends makes room."""
+        """
+        One of three servers serves five of twelve Envoy streams, and refuses the rest with C{RESOURCE_EXHAUSTED}. When
+        a served stream ends, the server accepts one more.
+        """
         self.begin()
         streams = self.connect(self.follower, self.ids)
         self.assertEqual(self.outcomes(streams), {"served": 5, StatusCode.RESOURCE_EXHAUSTED: 7})
@@ -251,7 +281,10 @@ class SpreadingTests(GRPCTestCase):
         self.assertEqual(self.outcomes(streams), {"served": 1, StatusCode.RESOURCE_EXHAUSTED: 1})
 
     def test_notCounted(self) -> None:
-        """Streams without permission or registration take no room."""
+        """
+        Envoy streams without permission, or whose proxy is not or no longer registered, do not count toward a server's
+        limit of streams.
+        """
         self.begin()
         for id in self.ids:
             Stream(self, self.leader, id, secret="")
@@ -276,16 +309,25 @@ class SpreadingTests(GRPCTestCase):
 
     @slow
     def test_processKilled(self) -> None:
-        """See L{check_failure}: its host refuses connections."""
+        """
+        When another server's process is killed, the leader at once accepts seven Envoy streams instead of five, and
+        keeps them after gossip has noticed the failure.
+        """
         self.check_failure(silent=False)
 
     @slow
     def test_powerLost(self) -> None:
-        """See L{check_failure}: its host does not respond."""
+        """
+        When another server loses power and does not respond, the leader accepts seven Envoy streams instead of five,
+        and keeps them after gossip has noticed the failure.
+        """
         self.check_failure(silent=True)
 
     def test_otherOutdated(self) -> None:
-        """A server that responds, but refuses proxies since it has no leader, has no share."""
+        """
+        The leader accepts seven Envoy streams instead of five if another server responds, but has had no contact with a
+        leader for too long to serve proxies.
+        """
         self.begin()
         assert self.follower.agent is not None
         self.patch(self.follower.agent.server.consensus, "last_contact", lambda: CONTACT_SECONDS_MAX + 1)
@@ -293,7 +335,10 @@ class SpreadingTests(GRPCTestCase):
 
     @slow
     def test_drained(self) -> None:
-        """When servers join, the streams above the new share end, one each second."""
+        """
+        When two servers join a single server that has 16 Envoy streams, that server ends one stream each second until
+        five are left, and counts the 11 in C{streamDrained}.
+        """
         self.begin(1)
         server = self.leader
         streams = self.connect(server, [*self.ids, *self.ids[:4]])
@@ -310,7 +355,9 @@ class SpreadingTests(GRPCTestCase):
 
     @slow
     def test_disabled(self) -> None:
-        """Without load balancing there is no limit."""
+        """
+        With C{enable_xds_load_balancing} off, one server serves all twelve Envoy streams and reports a limit of 0.
+        """
         self.begin(performance={"enable_xds_load_balancing": False})
         self.assertEqual(self.outcomes(self.connect(self.leader, self.ids, seconds=20)), {"served": 12})
         self.assertEqual(self.metric(self.leader, "idealStreamsMax"), 0)

@@ -17,7 +17,11 @@ class GatewayHealthTests(GRPCTestCase):
 
     @slow
     def test_tokens(self) -> None:
-        """C{web} reaches C{db} in C{dc2}, whose only instance fails."""
+        """
+        When the only instance of an upstream in another datacenter fails, a proxy with a global service token sees its
+        endpoint turn unhealthy. With a local token the endpoint is always healthy, and with a token that may read
+        services but no nodes there, it is always unhealthy.
+        """
         self.start(1, 0, datacenters=("dc1", "dc2"))
         self.cluster.advance(30)
         gateway = {"Kind": "mesh-gateway", "Service": "mesh", "Port": 8443}

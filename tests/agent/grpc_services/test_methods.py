@@ -46,7 +46,11 @@ class ACLTests(GRPCTestCase):
             self.assertStatus(StatusCode.UNAUTHENTICATED, self.leader, FEATURES, token.secret_id)
 
     def test_refusals(self) -> None:
-        """Each reason has its status, also if the call was forwarded."""
+        """
+        A refused login or logout has the gRPC status for its cause, at the leader, a follower and a client agent. The
+        causes are an unknown method or datacenter, a damaged or unbound bearer token, and a logout with no token or the
+        root token.
+        """
         self.start()
         self.add_auth_method()
         valid, unbound = bearer_token("web"), bearer_token("nobody")
@@ -60,7 +64,10 @@ class ACLTests(GRPCTestCase):
             self.assertStatus(StatusCode.PERMISSION_DENIED, agent, LOGOUT, token=ROOT)
 
     def test_otherDatacenter(self) -> None:
-        """A call is forwarded to the datacenter that it names, which needs tokens of its own."""
+        """
+        A login and a logout are forwarded to the datacenter that they name. A login in the secondary datacenter, which
+        has no tokens of its own, fails with C{FAILED_PRECONDITION}.
+        """
         self.start(1, 0, ("dc1", "dc2"))
         self.add_auth_method()
         other, fields = self.cluster["dc2-server1"], {"auth_method": "pods", "bearer_token": bearer_token("web")}
@@ -93,7 +100,10 @@ class ACLTests(GRPCTestCase):
         self.assertStatus(StatusCode.UNAVAILABLE, survivor, LOGIN, auth_method="pods")
 
     def test_serverPort(self) -> None:
-        """Consul's agents forward logins to the server port. The methods for dataplanes are not there."""
+        """
+        A login works on the server port, where Consul's agents forward it. The dataplane's method for features is
+        C{UNIMPLEMENTED} there.
+        """
         self.start(1, 0)
         self.add_auth_method()
         token = self.call(
@@ -107,7 +117,10 @@ class DataplaneTests(GRPCTestCase):
     """C{DataplaneService}."""
 
     def test_features(self) -> None:
-        """Servers name their features to any token but the anonymous one."""
+        """
+        A server lists its dataplane features for a token without permissions, but not for the anonymous token or an
+        unknown one. A client agent does not implement the method.
+        """
         self.start(1)
         features = self.call(self.leader, FEATURES, self.http("PUT", "acl/token", {})["SecretID"]).features
         self.assertEqual({one.number: one.supported for one in features}, {1: True, 2: True, 3: True, 4: False})
@@ -116,7 +129,10 @@ class DataplaneTests(GRPCTestCase):
         self.assertStatus(StatusCode.UNIMPLEMENTED, self.cluster["client1"], FEATURES, ROOT)
 
     def test_bootstrapParameters(self) -> None:
-        """A follower describes a proxy that has just been registered, with the settings of C{proxy-defaults}."""
+        """
+        A follower returns the bootstrap parameters of a proxy that has just been registered, found by node name or node
+        ID. The proxy's own configuration is merged over that of C{proxy-defaults}.
+        """
         self.start(clients=0)
         secret = self.token_for("web")["SecretID"]
         self.http("PUT", "config", {"Kind": "proxy-defaults", "Name": "global", "Config": {"a": 1, "b": {"c": ["d"]}}})
@@ -135,7 +151,10 @@ class DataplaneTests(GRPCTestCase):
             self.assertEqual((it.config["a"], [*it.config["b"]["c"]]), ("own", ["d"]))
 
     def test_accessLogs(self) -> None:
-        """The access log of C{proxy-defaults} is described in Envoy's JSON."""
+        """
+        A proxy's bootstrap parameters have no access log until C{proxy-defaults} enables one. Then they have its path,
+        in Envoy's JSON.
+        """
         self.start(1, 0)
         self.http("PUT", "catalog/register", registration("web"))
         proxy = {"node_name": "pods", "proxy_id": "web-1-proxy"}
@@ -146,7 +165,7 @@ class DataplaneTests(GRPCTestCase):
         self.assertEqual(json.loads(logger)["typed_config"]["path"], "/logs/envoy")
 
     def test_gateway(self) -> None:
-        """A gateway has its own name."""
+        """The identity in a mesh gateway's bootstrap parameters is the gateway's own service name."""
         self.start(1, 0)
         gateway = {"Kind": "mesh-gateway", "Service": "border", "Port": 443}
         self.http("PUT", "catalog/register", {"Node": "pods", "Address": "10.9.0.1", "Service": gateway})
@@ -155,7 +174,10 @@ class DataplaneTests(GRPCTestCase):
         )
 
     def test_refusals(self) -> None:
-        """Each reason has its status."""
+        """
+        A request for bootstrap parameters fails with the gRPC status for its cause: an unknown token, no token, no node
+        name, or an unknown node or proxy.
+        """
         self.start(clients=0)
         self.http("PUT", "catalog/register", registration("web"))
         for agent in (self.leader, self.follower):
@@ -180,7 +202,10 @@ class DNSTests(GRPCTestCase):
         self.cluster.advance(1)
 
     def test_token(self) -> None:
-        """A query has its own token, or else the agent's token for DNS. No response of one is given to another."""
+        """
+        A DNS query over gRPC is answered with the permissions of its own token, or of the agent's DNS token if it has
+        none. The answer for one token never appears in the response for another.
+        """
         self.start()
         self.register("web")
         reader, blind = self.token_for("api")["SecretID"], self.http("PUT", "acl/token", {})["SecretID"]
@@ -196,7 +221,10 @@ class DNSTests(GRPCTestCase):
                     self.assertEqual([*map(found, secrets)], [default, [address], default, [], [], default])
 
     def test_protocol(self) -> None:
-        """A response is limited as for the protocol that the dataplane names."""
+        """
+        A DNS query over gRPC returns three of five addresses if it names UDP, and all five if it names TCP. A query
+        without a protocol, or a malformed one, fails with C{INVALID_ARGUMENT}.
+        """
         self.start(1, 0)
         self.register("web", 5)
         query = dns_query("web.service.consul")
@@ -211,7 +239,10 @@ class SignTests(GRPCTestCase):
     """C{ConnectCAService/Sign}."""
 
     def test_sign(self) -> None:
-        """A token gets a certificate only for a service that it may write."""
+        """
+        Each agent returns a certificate from the mesh's root CA for a service that the token may write. A request for
+        another service, with an unknown token, or without a valid signing request fails with the matching status.
+        """
         self.start()
         roots, secret = self.http("GET", "connect/ca/roots"), self.token_for("web")["SecretID"]
         root = x509.load_pem_x509_certificate(roots["Roots"][0]["RootCert"].encode())
@@ -226,7 +257,7 @@ class SignTests(GRPCTestCase):
             self.assertStatus(StatusCode.INVALID_ARGUMENT, agent, SIGN, secret)
 
     def test_rateLimit(self) -> None:
-        """Requests above C{csr_max_per_second} get their own status."""
+        """Signing requests above C{csr_max_per_second} fail with C{RESOURCE_EXHAUSTED}, while others succeed."""
         self.start(1, 0, connect={"enabled": True, "ca_config": {"csr_max_per_second": 0.1}})
         request = signing_request(self.http("GET", "connect/ca/roots")["TrustDomain"], "web")
         calls = [self.open(self.leader, SIGN, ROOT, csr=request) for _ in range(3)]
@@ -234,7 +265,7 @@ class SignTests(GRPCTestCase):
         self.assertEqual({call.status for call in calls}, {StatusCode.OK, StatusCode.RESOURCE_EXHAUSTED})
 
     def test_disabled(self) -> None:
-        """Nothing is signed without a mesh."""
+        """With the service mesh disabled, a signing request fails with C{FAILED_PRECONDITION}."""
         self.start(1, connect={"enabled": False})
         for agent in self.cluster.agents.values():
             self.assertStatus(StatusCode.FAILED_PRECONDITION, agent, SIGN, ROOT, csr="text")
@@ -244,7 +275,9 @@ class OperatorTests(GRPCTestCase):
     """C{OperatorService} and C{ConfigEntryService}."""
 
     def test_transferLeader(self) -> None:
-        """With C{operator:write}, the named server becomes the leader."""
+        """
+        A transfer of leadership is denied without a token. With the root token, the named follower becomes the leader.
+        """
         self.start(clients=0)
         follower = self.follower
         self.assertStatus(StatusCode.PERMISSION_DENIED, follower, TRANSFER, id=follower.node_id)
@@ -252,7 +285,9 @@ class OperatorTests(GRPCTestCase):
         self.cluster.until(lambda: follower.leads, 5)
 
     def test_exportedServices(self) -> None:
-        """With C{mesh:read}, the exported services are listed."""
+        """
+        Each agent lists the exported services and their peers for the root token, and denies the call without a token.
+        """
         self.start(1)
         services = [{"Name": "web", "Consumers": [{"Peer": "two"}]}]
         self.http("PUT", "config", {"Kind": "exported-services", "Name": "default", "Services": services})

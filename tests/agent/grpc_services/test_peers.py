@@ -29,7 +29,10 @@ class PeerTests(GRPCTestCase):
         self.tls = TLSOptions(trusted, name, protocols=(b"h2",))
 
     def test_withoutTLS(self) -> None:
-        """As in Consul, the service for peers is also at the port without TLS."""
+        """
+        A peer can exchange its establishment secret for a stream secret on the gRPC port without TLS, as in Consul. A
+        wrong secret is denied.
+        """
         token = self.peering_token()
         self.assertStatus(
             StatusCode.PERMISSION_DENIED, self.leader, EXCHANGE, peer_id=token["PeerID"], establishment_secret="x"
@@ -40,13 +43,18 @@ class PeerTests(GRPCTestCase):
         )
 
     def test_peers(self) -> None:
-        """A client that asks for the peers' name gets no other service."""
+        """
+        A TLS client that asks for the server name in the peering token gets C{UNIMPLEMENTED} from the public gRPC
+        services.
+        """
         token = self.peering_token()
         self.use_tls(token, token["ServerName"])
         self.assertStatus(StatusCode.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=TLS_PORT)
 
     def test_others(self) -> None:
-        """Other clients get the public services."""
+        """
+        A TLS client that asks for no server name can call the public gRPC services on the port that is open for peers.
+        """
         self.use_tls(self.peering_token(), None)
         self.call(self.leader, FEATURES, ROOT, port=TLS_PORT)
 

@@ -53,14 +53,17 @@ class WatchServersTests(GRPCTestCase):
         self.assertNotIn([alone.address], addresses(responses))
 
     def test_order(self) -> None:
-        """Every server is the first one for some clients."""
+        """
+        C{WatchServers} varies the order of the servers: across 20 calls, each of the three servers comes first at least
+        once.
+        """
         self.start(clients=0)
         calls = [self.open(self.leader, WATCH_SERVERS, ROOT) for _ in range(20)]
         self.cluster.advance(1)
         self.assertEqual(len({call.messages[0].servers[0].id for call in calls}), 3)
 
     def test_wan(self) -> None:
-        """A client may ask for the WAN addresses."""
+        """C{WatchServers} returns a server's WAN address if the request sets C{wan}, and otherwise its LAN address."""
         self.start(1, 0, advertise_addr_wan="192.0.2.1")
         lan, wan = (self.open(self.leader, WATCH_SERVERS, ROOT, wan=wan) for wan in (False, True))
         self.cluster.advance(1)
@@ -96,7 +99,10 @@ class WatchRootsTests(GRPCTestCase):
         self.assertEqual(rotated, {True: False, False: True})
 
     def test_disabled(self) -> None:
-        """There are no roots without a mesh."""
+        """
+        With the service mesh disabled, C{WatchRoots} fails with C{FAILED_PRECONDITION} at each agent, also when
+        repeated.
+        """
         self.start(1, connect={"enabled": False})
         for agent in [*self.cluster.agents.values()] * 2:
             self.assertStatus(StatusCode.FAILED_PRECONDITION, agent, WATCH_ROOTS, ROOT)
@@ -132,7 +138,10 @@ class TokenTests(GRPCTestCase):
         self.assertEqual([(call.status, len(call.messages)) for call in lasting], [(None, 1)] * 4)
 
     def test_noMessageAfterDeletion(self) -> None:
-        """A change just after the deletion is not sent."""
+        """
+        If the CA's roots change right after a stream's token is deleted, the stream ends with C{UNAUTHENTICATED} and
+        does not get the new roots.
+        """
         self.start(1, 0)
         token = self.token_for("web")
         call = self.open(self.leader, WATCH_ROOTS, token["SecretID"])
@@ -143,7 +152,10 @@ class TokenTests(GRPCTestCase):
         self.assertEqual((call.status, len(call.messages)), (StatusCode.UNAUTHENTICATED, 1))
 
     def test_cancelled(self) -> None:
-        """The query for the roots ends with the last stream, and starts again with the next one."""
+        """
+        Three C{WatchRoots} streams share one blocking query, which ends when all are cancelled and starts again for new
+        streams.
+        """
         self.start(1, 0)
         assert self.leader.agent is not None
         context = self.leader.agent.context

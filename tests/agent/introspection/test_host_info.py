@@ -45,48 +45,62 @@ class MachineTests(SynchronousTestCase):
         self.assertTrue(it["CPU"])
 
     def test_memory(self) -> None:
-        """The kinds of memory in bytes; those that this kernel does not report are 0."""
+        """
+        L{memory} converts the text of C{/proc/meminfo} to bytes, with 0 for values that the text lacks. An empty text
+        raises L{KeyError}.
+        """
         it = memory(MEMINFO)
         self.assertEqual((it["total"], it["used"], it["usedPercent"]), (1024000, 400 * 1024, 40.0))
         self.assertEqual((it["hugePagesTotal"], it["hugePageSize"], it["active"]), (3, 2048 * 1024, 0))
         self.assertRaises(KeyError, memory, "")
 
     def test_processors(self) -> None:
-        """The known facts of each processor."""
+        """
+        L{processors} returns the model, speed, cache size and flags of each processor in the text of C{/proc/cpuinfo}.
+        A missing model name is empty.
+        """
         first, second = processors(CPUINFO)
         self.assertEqual((first["modelName"], first["mhz"], first["cacheSize"]), ("Some CPU", 2500.5, 36608))
         self.assertEqual((second["cpu"], second["flags"], second["modelName"]), (1, ["fp", "asimd"], ""))
 
     @given(st.text(max_size=200))
     def test_strangeFiles(self, text: str) -> None:
-        """Any text of the kernel is parsed or refused."""
+        """
+        The parsers of the kernel's files raise nothing but L{ValueError}, L{KeyError} or L{IndexError} for any text.
+        """
         for read in (memory, processors, CPUTimes().look):
             with contextlib.suppress(ValueError, KeyError, IndexError):
                 read(text)
 
     def test_times(self) -> None:
-        """The use of the processors since the last call."""
+        """L{CPUTimes.look} returns how each processor has spent its time since the previous call."""
         times = CPUTimes()
         times.look("cpu  1 2 3\ncpu0 100 0 100 800 0 0 0 0\n")
         found = times.look("cpu0 130 20 120 820 10 0 0 0\n")
         self.assertEqual(found, {"cpu0": {"total": 70.0, "user": 50.0, "idle": 20.0, "iowait": 10.0, "system": 20.0}})
 
     def test_disk(self) -> None:
-        """A missing path is an error, and the other facts are still returned."""
+        """For a missing path, L{disk} raises L{OSError}, and L{machine} returns no disk facts and one error."""
         self.assertRaises(OSError, disk, "/no/such/path")
         it = machine("/no/such/path")
         self.assertIsNone(it["Disk"])
         self.assertEqual(len(it["Errors"]), 1)
 
     def test_fileSystem(self) -> None:
-        """The longest matching mount point counts, and of several at the same place the last."""
+        """
+        L{file_system} returns the type of the longest mount point that contains a path, and of the last one if several
+        are at the same place. Without mounts, the type is empty.
+        """
         mounts = "a / ext4 rw 0 0\nb /var tmpfs rw 0 0\nc /var xfs rw 0 0\nd /variable btrfs rw 0 0\n"
         kinds = [file_system(path, mounts) for path in ("/", "/home/x", "/var/lib", "/variable")]
         self.assertEqual(kinds, ["ext2/ext3", "ext2/ext3", "xfs", "btrfs"])
         self.assertEqual(file_system("/", ""), "")
 
     def test_gauges(self) -> None:
-        """All gauges are documented; without a data directory, there are none for the disk."""
+        """
+        The host gauges are exactly the C{host.} metrics in C{METRICS}. Without a data directory, there are no disk
+        gauges.
+        """
         found = {one.name for one in host_gauges(CPUTimes(), DiskUsage("/", Inline(), Clock()))}
         self.assertEqual(found, {name for name in METRICS if name.startswith("host.")})
         self.assertFalse(

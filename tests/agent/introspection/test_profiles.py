@@ -44,7 +44,10 @@ class FormatTests(SynchronousTestCase):
     """Stacks and values."""
 
     def test_encoded(self) -> None:
-        """The encoded data is decoded again; a function with samples at two lines exists once."""
+        """
+        An encoded profile decodes to the same samples, and stores a function only once although it has samples at two
+        lines. The text form lists a sample's values above its stack.
+        """
         samples = {(Frame("b", "x", 12, 10), Frame("a", "x", 3, 1)): (3, 30), (Frame("a", "x", 4, 1),): (1, 10)}
         measures = (Measure("samples", "count"), Measure("cpu", "nanoseconds"))
         data = encode_profile(measures, samples, duration_ns=5)
@@ -65,7 +68,10 @@ class ProfileTests(SynchronousTestCase):
 
     @slow
     def test_cpu(self) -> None:
-        """The function that uses the CPU time is named."""
+        """
+        A CPU profile attributes more than 0.1 seconds to a function that keeps the processor busy. A second CPU profile
+        is refused while the first is running.
+        """
         making: Any = self.profiles.make("profile", 5, False)
         self.assertRaises(TxconsulError, self.profiles.make, "profile", 5, False)
         taken, stacks = [], profiles._stacks_of_threads
@@ -108,7 +114,7 @@ class ProfileTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_memory(self) -> None:
-        """Memory that was allocated meanwhile has the line of its allocation."""
+        """A heap profile attributes the memory that is allocated while it runs to the file that allocated it."""
         making: Any = self.profiles.make("heap", 0, False)
         kept = [bytes(1000) for _ in range(1000)]
         self.clock.advance(1)
@@ -118,7 +124,7 @@ class ProfileTests(SynchronousTestCase):
         self.assertGreater(taken, 1000 * len(kept))
 
     def test_threads(self) -> None:
-        """The stack of each thread, and the delayed calls."""
+        """The C{goroutine} profile as text names the main thread and the function of a pending delayed call."""
         self.clock.callLater(5, burn, 1)
         text = self.profiles.make("goroutine", 0, True)
         assert isinstance(text, bytes)
@@ -126,7 +132,10 @@ class ProfileTests(SynchronousTestCase):
         self.assertIn(b"    burn  ", text)
 
     def test_others(self) -> None:
-        """Unavailable profiles are refused with their name."""
+        """
+        A request for an unsupported or unknown profile raises an error that names it, and an excessive duration is
+        refused. The empty name returns an index of the profiles.
+        """
         for name, error in (("trace", NotProfiled), ("nosuch", NotFound)):
             self.assertIn(name, str(self.assertRaises(error, self.profiles.make, name, 0, False)))
         self.assertRaises(BadRequest, self.profiles.make, "profile", 100_000, False)
@@ -147,17 +156,23 @@ class GarbageTests(SynchronousTestCase):
         return ask("GET", f"/debug/pprof/garbage?token={token}").status
 
     def test_permission(self) -> None:
-        """With ACLs, it needs C{operator:write}, also with C{enable_debug}."""
+        """
+        With ACLs, the garbage profile needs C{operator:write}, even with C{enable_debug}. The status 501 means that the
+        request has passed the guards.
+        """
         acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "root"}}
         statuses = [self.status(f'operator = "{level}"', acl=acl, enable_debug=True) for level in ("read", "write")]
         self.assertEqual(statuses, [403, 501])
 
     def test_withoutACLs(self) -> None:
-        """Without ACLs, it needs C{enable_debug}."""
+        """
+        Without ACLs, the garbage profile gives 404 unless C{enable_debug} is set. The status 501 means that the request
+        has passed the guards.
+        """
         self.assertEqual([self.status(enable_debug=is_on) for is_on in (False, True)], [404, 501])
 
     def test_onceAMinute(self) -> None:
-        """A second request within a minute is refused, and does not prolong the wait."""
+        """A second garbage profile within a minute is refused, and that refusal does not prolong the wait."""
         clock = Clock()
         make = Profiles(clock, lambda: 0, list, lambda: {"plugin.Leak": [2, 96]}).make
         make("garbage", 0, False)

@@ -31,7 +31,10 @@ class JoinTests(SynchronousTestCase):
         return {one.name for one in pools.wan.core.members}
 
     def test_joined(self) -> None:
-        """A join by name succeeds when the other agent has started; before that, it is retried."""
+        """
+        A server retries C{retry_join_wan} while the named server is down. Once that server starts, both are in each
+        other's WAN pool within one interval.
+        """
         cluster = self.cluster(retry_join_wan=["server1"], retry_interval_wan="7s")
         cluster["dc2-server1"].start()
         cluster.advance(20.0)
@@ -42,7 +45,7 @@ class JoinTests(SynchronousTestCase):
         self.assertEqual([self.known(cluster, name) for name in cluster.agents], [both, both])
 
     def test_exhausted(self) -> None:
-        """After the maximum number of retries, the agent ends with this reason."""
+        """A server whose WAN joins keep failing stops with L{RetriesExhausted} after C{retry_max_wan} retries."""
         cluster = self.cluster(retry_join_wan=["10.0.0.9:1", "nowhere"], retry_interval_wan="5s", retry_max_wan=2)
         cluster.start()
         cluster.advance(9.0)
@@ -54,7 +57,10 @@ class JoinTests(SynchronousTestCase):
         self.assertEqual(failure.getErrorMessage(), "agent: max join WAN retry exhausted, exiting")
 
     def test_stranger(self) -> None:
-        """An agent of another datacenter is refused in the LAN pool, and retries."""
+        """
+        A server that tries to join the LAN pool of another datacenter does not become a member there, and keeps
+        running.
+        """
         cluster = self.cluster(retry_join=["10.0.0.1"], retry_interval="5s").start()
         cluster.advance(12.0)
         agent = cluster["server1"].agent
@@ -85,7 +91,10 @@ class OtherDatacenterTests(LoggingTestCase):
         return " ".join(finding["Cause"] for finding in findings if finding.get("Job") == "retry_join")
 
     def test_neighbour(self):
-        """A server of the own datacenter is not enough, but after it C{retry_max_wan} does not end the agent."""
+        """
+        A server that has joined only a server of its own datacenter keeps trying C{retry_join_wan} beyond
+        C{retry_max_wan}, and the doctor says why. The attempts and the finding end when it finds the other datacenter.
+        """
         cluster = self.make(2, ("dc1", "dc2"))
         cluster["server2"].configuration |= {"retry_join_wan": ["server1", "10.1.0.1"], "retry_max_wan": 1}
         for name in ("server1", "server2"):
@@ -101,7 +110,9 @@ class OtherDatacenterTests(LoggingTestCase):
         self.assertEqual(self.lines("(WAN) joining"), [])
 
     def test_joinedByTheOther(self):
-        """The search also ends when the other datacenter joins this one."""
+        """
+        The doctor's finding about a failing C{retry_join_wan} goes as soon as the other datacenter joins this one.
+        """
         cluster = self.make(1, ("dc1", "dc2"), retry_join_wan=["server1"], retry_interval_wan="1h")
         cluster["server1"].start()
         cluster.advance(70)
@@ -124,7 +135,10 @@ class OtherDatacenterTests(LoggingTestCase):
         self.assertEqual(self.datacenters("server1"), {"dc1", "dc2", "dc3"})
 
     def test_lostLater(self):
-        """A server that has only its neighbour left joins again, and finds the others at their new addresses."""
+        """
+        A server that has lost all servers of the other datacenter tries C{retry_join_wan} again, and finds them at
+        their new addresses. The doctor reports no failing join in the meantime.
+        """
         cluster = self.make(2, ("dc1", "dc2"))
         cluster["server1"].configuration["retry_join_wan"] = ["server2", "dc2-server1"]
         cluster.start().advance(20)

@@ -15,21 +15,29 @@ class ParseTests(SynchronousTestCase):
     """Parsed settings."""
 
     def test_plain(self) -> None:
-        """Words; spaces around the equals sign and at the ends are ignored."""
+        """
+        L{parse} turns C{key=value} pairs into a dictionary, ignores surrounding spaces, and keeps a quote inside a
+        value.
+        """
         self.assertEqual(parse("provider=aws region=eu-west-1"), {"provider": "aws", "region": "eu-west-1"})
         self.assertEqual(parse("  a = b   c= d "), {"a": "b", "c": "d"})
         self.assertEqual(parse(" "), {})
         self.assertEqual(parse('a=b"c'), {"a": 'b"c'})
 
     def test_quoted(self) -> None:
-        """Keys and values in quotes, with escapes; a quoted value may be empty."""
+        """
+        L{parse} accepts keys and values in double quotes and decodes their backslash escapes. A quoted value may be
+        empty.
+        """
         self.assertEqual(parse(r'"some key"="some \"value\""'), {"some key": 'some "value"'})
         self.assertEqual(parse(r'a="b=c\\" d=""'), {"a": "b=c\\", "d": ""})
         self.assertEqual(parse(r'a="\t\x41\101é\u00e9\U0001F600\xc3\xa9"'), {"a": "\tAAéé😀é"})
         self.assertEqual(parse(r'a="\xff"'), {"a": "\udcff"})
 
     def test_bad(self) -> None:
-        """A syntax error is refused, with its key."""
+        """
+        L{parse} raises L{BadAutoJoinSettings} for a syntax error, with a message that names the key and the mistake.
+        """
         for text, why in (
             ("a", "a: missing '='"),
             ("a b=c", "a: missing '='"),
@@ -51,11 +59,11 @@ class ParseTests(SynchronousTestCase):
 
     @given(st.dictionaries(st.text(), st.text()))
     def test_round(self, settings: dict[str, str]) -> None:
-        """Formatted settings are parsed again."""
+        """L{parse} returns the original dictionary for any output of L{format_settings}."""
         self.assertEqual(parse(format_settings(settings)), settings)
 
     @given(st.text(alphabet='ab= "\\xu0') | st.text())
     def test_anything(self, text: str) -> None:
-        """Any text is valid or refused."""
+        """L{parse} raises nothing but L{BadAutoJoinSettings} for any text."""
         with contextlib.suppress(BadAutoJoinSettings):
             parse(text)

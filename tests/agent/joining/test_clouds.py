@@ -22,13 +22,16 @@ class InstalledTests(TestCase):
     """What can be seen without the libraries."""
 
     def test_plugins(self) -> None:
-        """Both providers are found by their names."""
+        """The C{aws} and C{k8s} address providers are found by name and provide L{IAddressProvider}."""
         for name in ("aws", "k8s"):
             self.assertIn(name, ADDRESS_PROVIDERS.names())
             verifyObject(IAddressProvider, find_provider(name))
 
     async def test_missingLibrary(self) -> None:
-        """The error says what to install."""
+        """
+        If a cloud provider's library is not installed, the lookup fails with an error that gives the C{pip install}
+        command.
+        """
         network: Any = NoNetwork(reactor)
         find = Discovery(network, NoPrograms().start).find
         for entry, library in (("provider=aws tag_key=x", "botocore"), ("provider=k8s", "kubernetes")):
@@ -38,7 +41,7 @@ class InstalledTests(TestCase):
             self.assertIn(f"the library {library} is missing: pip install {library}", str(error))
 
     async def test_errorOfPlugin(self) -> None:
-        """The error of any provider has no secret of its settings."""
+        """If a provider's error quotes its settings, the value of C{api_token} is replaced by C{[hidden]}."""
 
         @implementer(IAddressProvider)
         class Quoting:
@@ -53,6 +56,6 @@ class InstalledTests(TestCase):
         self.assertEqual(str(error), "discover-quoting: role [hidden]")
 
     def test_secrets(self) -> None:
-        """Credentials are not logged."""
+        """L{redact_entry} hides the secret access key and the session token of an AWS entry."""
         shown = redact_entry("provider=aws secret_access_key=one session_token=two")
         self.assertEqual(shown, "provider=aws secret_access_key=hidden session_token=hidden")

@@ -61,33 +61,51 @@ class CorrectedAddressTests(DatacenterTestCase):
         self.correct(lambda address: self.client.configuration.update(retry_join=[entry.format(address)]))
 
     def test_retryJoin(self):
+        """
+        A client agent that restarts with a moved server's new address in C{retry_join} finds that server and can
+        register.
+        """
         self.correct_retry_join("{}")
 
     def test_cloud(self):
+        """
+        A client agent that restarts with a corrected cloud auto-join entry finds the moved server and can register.
+        """
         self.correct_retry_join("provider=tagged tag={}")
 
     @slow
     def test_autoEncrypt(self):
+        """
+        A client agent with C{auto_encrypt} finds a moved server after a restart with the new address in C{retry_join}.
+        """
         tls = {"internal_rpc": {**self.files(), "verify_outgoing": True}}
         self.correct_retry_join("{}", tls=tls, auto_encrypt={"tls": True})
 
     @slow
     def test_autoConfig(self):
-        """The intro token may have expired long ago."""
+        """
+        A client agent with C{auto_config} finds a moved server after a restart with the new address in
+        C{server_addresses}, although its intro token is no longer valid.
+        """
         self.create()
         tokens = {OLD: intro_token("client1"), NEW: "expired"}
         self.correct(lambda address: self.settings.update(server_addresses=[address], intro_token=tokens[address]))
 
     @slow
     def test_autoConfigWithAnotherPort(self):
-        """Only a server knows its port for gossip. The agent keeps its token."""
+        """
+        A client agent with C{auto_config} finds a moved server that has also changed its gossip port, and no second
+        token is created for the agent.
+        """
         self.create()
         self.correct(lambda address: self.settings.update(server_addresses=[address]), {"ports": {"serf_lan": 9301}})
         self.assertEqual(len(self.node_tokens()), 1)
 
     @slow
     def test_autoConfigReloaded(self):
-        """A reload of C{server_addresses} is enough."""
+        """
+        A running client agent with C{auto_config} finds a moved server after a reload with the new C{server_addresses}.
+        """
         self.create()
         self.settings["server_addresses"] = [OLD]
         self.start()
@@ -100,6 +118,10 @@ class CorrectedAddressTests(DatacenterTestCase):
         self.assert_registers()
 
     def test_wan(self):
+        """
+        A secondary datacenter's server can write to the moved primary after a restart with the new address in
+        C{retry_join_wan}.
+        """
         with MemoryCluster(datacenters=("dc1", "dc2")) as cluster:
             primary, secondary = cluster.servers
             secondary.kill()
@@ -114,7 +136,7 @@ class CorrectedAddressTests(DatacenterTestCase):
                 self.assertEqual(secondary.ask("PUT", "/v1/kv/key?dc=dc1", address).status, 200)
 
     def test_forgotten(self):
-        """An agent that has found servers never tries its old addresses again, which another cluster may have now."""
+        """Once an agent has found servers, it marks an absent member of its gossip snapshot as not alive."""
         with MemoryCluster(1, 1) as cluster:
             client = cluster["client1"]
             client.kill()
@@ -127,7 +149,10 @@ class CorrectedAddressTests(DatacenterTestCase):
 
 class GossipOverTLSTests(DatacenterTestCase):
     def test_restartedServer(self):
-        """A server rejoins its clients as soon as it has the roots for their certificates."""
+        """
+        With gossip over TLS, a server that restarts at a new address has rejoined its client agent 0.2 seconds after it
+        becomes the leader, although gossip started before the log was applied.
+        """
         self.create(transports={"lan": "tls"}, auto_encrypt={"allow_tls": True})
         self.client.configuration = {
             "encrypt": GOSSIP_KEY,
@@ -152,7 +177,10 @@ class GossipOverTLSTests(DatacenterTestCase):
 
 class CorrectedGatewayTests(FederationTestCase):
     def test_primaryGateways(self):
-        """The stored federation state has only a gateway that is silent now."""
+        """
+        A secondary datacenter reaches the primary after a restart with a new address in C{primary_gateways}, although
+        the only gateway that it has stored no longer responds.
+        """
         self.prepare(servers=1)
         self.federate()
         secondary = self.server_of("dc2")

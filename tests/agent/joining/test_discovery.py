@@ -40,7 +40,10 @@ class ExampleTests(PeerCase):
     """The example works as described."""
 
     async def test_asks(self) -> None:
-        """The addresses of a page; an error for a missing one."""
+        """
+        The manual's example provider is found as a plugin and returns the addresses that an HTTP page lists. For the
+        path C{/nothing}, it returns no addresses.
+        """
         install(self)
         verifyObject(IAddressProvider, find_provider("inventory"))
         self.assertIn("inventory", ADDRESS_PROVIDERS.names())
@@ -66,7 +69,10 @@ class ProviderTests(SynchronousTestCase):
         return self.failureResultOf(self.discovery.find(text), CannotDiscover).getErrorMessage()
 
     def test_refused(self) -> None:
-        """Syntax errors, unknown providers, and exceptions and failures of a provider."""
+        """
+        A lookup fails with L{CannotDiscover} and the cause for a syntax error, a missing or unknown provider, a missing
+        setting and a refused connection.
+        """
         for text, why in (
             ("provider=", "discover: provider: missing value"),
             ("my_provider=x", "discover: no provider"),
@@ -117,7 +123,10 @@ class ProgramTests(TestCase):
         raise AssertionError(f"found {found}")
 
     async def test_addresses(self) -> None:
-        """The output may have any white space, quotes, ports and zones."""
+        """
+        An C{exec=} entry returns the IPv4 and IPv6 addresses that its program prints. They may be separated by any
+        white space, be quoted, and have ports and zones.
+        """
         entry = self.script(
             "echo 10.0.0.1 '\"10.0.0.2\"'", "echo fd00::1", "echo '[fd00::2]:7\tfe80::1%eth0' 10.0.0.3:7"
         )
@@ -139,7 +148,7 @@ class ProgramTests(TestCase):
         self.assertEqual(await self.why("exec= "), "exec= names no program")
 
     async def test_tooMuch(self) -> None:
-        """The output of a program is limited."""
+        """A lookup fails if its program prints more than C{OUTPUT_BYTES_MAX} bytes."""
         self.patch(discovery, "OUTPUT_BYTES_MAX", 20)
         self.assertEqual(
             await self.why(self.script("echo 10.0.0.1 10.0.0.2 10.0.0.3")), "executable printed more than 20 bytes"
@@ -171,7 +180,7 @@ class HangingTests(SynchronousTestCase):
         self.assertIn("took longer than 60 s", self.failureResultOf(found, CannotDiscover).getErrorMessage())
 
     def test_brokenOff(self) -> None:
-        """Cancelling the query kills the program, and nothing remains."""
+        """Cancelling a lookup kills its program and leaves no delayed call."""
         found = self.discovery.find("exec=hosts")
         found.cancel()
         self.failureResultOf(found)
@@ -183,7 +192,10 @@ class DisplayTests(SynchronousTestCase):
     """Entries in logs."""
 
     def test_secrets(self) -> None:
-        """Secrets are hidden in any notation; addresses are shown."""
+        """
+        L{redact_entry} hides the values of secret settings, quoted or not, and all settings of an entry that cannot be
+        parsed. Addresses and other settings stay visible.
+        """
         for text, shown in (
             ("10.0.0.1", "10.0.0.1"),
             ("exec=discover -q addrs provider=x secret=y", "exec=discover -q addrs provider=x secret=hidden"),

@@ -79,7 +79,7 @@ class FileTests(KubeconfigCase):
             self.assertEqual(self.access({"token": "old", "tokenFile": name}).user, {"token": expected})
 
     def test_noToken(self) -> None:
-        """A missing or empty token file is an error, and the request is not sent without a token."""
+        """A missing or empty token file raises L{ValueError} with the file's name and the cause."""
         self.write("empty", b"\n")
         self.assertIn("/empty is empty", self.why({"tokenFile": "empty"}))
         self.assertIn("/missing: No such file", self.why({"tokenFile": "missing"}))
@@ -115,12 +115,15 @@ class PluginTests(KubeconfigCase):
         self.assertEqual(self.access(user).user, {"token": "a.b"})
 
     def test_certificate(self) -> None:
-        """A plugin may provide a certificate."""
+        """The client certificate and key that a credential plugin prints become the user's credentials, in base64."""
         user = self.plugin("""echo '{"status": {"clientCertificateData": "c", "clientKeyData": "k"}}'""")
         self.assertEqual(self.access(user).user, {"client-certificate-data": "Yw==", "client-key-data": "aw=="})
 
     def test_clusterInfo(self) -> None:
-        """A plugin that asks for it is told about the cluster."""
+        """
+        A credential plugin with C{provideClusterInfo} gets the cluster's server, CA and extension in
+        C{KUBERNETES_EXEC_INFO}.
+        """
         script = """echo "$KUBERNETES_EXEC_INFO" >"$0.told"; echo '{"status": {"token": "a"}}'"""
         self.write("ca", b"c")
         extensions = [{"name": "client.authentication.k8s.io/exec", "extension": {"a": 1}}]
@@ -131,12 +134,14 @@ class PluginTests(KubeconfigCase):
         self.assertEqual(told, {"server": "https://one", "certificate-authority-data": "Yw==", "config": {"a": 1}})
 
     def test_failed(self) -> None:
-        """A plugin that fails or provides nothing is an error, and the request is not sent without a token."""
+        """
+        A credential plugin that fails, prints no credential or cannot be started raises L{ValueError} with the cause.
+        """
         self.assertIn("failed with exit code 3: log in first", self.why(self.plugin("echo log in first >&2; exit 3")))
         self.assertIn("printed no ExecCredential", self.why(self.plugin("echo []")))
         self.assertIn("cannot start the plugin", self.why({"exec": {"command": "./missing"}}))
 
     def test_hangs(self) -> None:
-        """A plugin is ended after its time."""
+        """A credential plugin that runs for longer than C{PLUGIN_SECONDS} causes an error that says so."""
         self.patch(kubeconfig, "PLUGIN_SECONDS", 0)
         self.assertIn("did not end within 0 s", self.why(self.plugin("exec tail -f /dev/null")))

@@ -46,11 +46,15 @@ class LoneServerTests(MemoryPoolCase):
         return self.pools.join.call_count
 
     def test_leaderRepeatsNoJoin(self):
+        """A leader that is alone in its pool does not repeat C{retry_join} after a successful join."""
         self.start(leads=True)
         self.assertEqual(self.attempts(), 0)
 
     def test_repeatsUntilElected(self):
-        """The attempts end with the first failure after the election."""
+        """
+        A lone server repeats C{retry_join} once per interval. After it becomes the leader, it stops at the next failed
+        attempt.
+        """
         self.start(leads=False)
         self.responds = False
         self.assertEqual([self.attempts(), self.attempts()], [1, 1])
@@ -71,6 +75,7 @@ class LoneServerTests(MemoryPoolCase):
         return any("Searching for servers" in formatEvent(event) for event in events)
 
     def test_searchesAfterLeadership(self):
+        """A lone server does not search for other servers while it leads, and begins when it no longer leads."""
         self.start(leads=True)
         self.assertFalse(self.searches())
         self.leads = False

@@ -49,6 +49,10 @@ class NameLeadsElsewhereTests(LoggingTestCase):
         self.cluster.until(lambda: self.lines("This agent waits for the servers of its own cluster"), 120)
 
     def test_follows(self):
+        """
+        A client agent that has lost its server waits C{FOLLOW_SECONDS} before it joins the other cluster to which its
+        C{retry_join} name now leads.
+        """
         self.move_name()
         self.lose_server()
         self.cluster.advance(FOLLOW_SECONDS - 2)
@@ -57,13 +61,20 @@ class NameLeadsElsewhereTests(LoggingTestCase):
         self.assertEqual(alive(self.client), ["client1", "server2"])
 
     def test_repeatOfRetryJoin(self):
-        """With a long interval, only the repeats of C{retry_join} use the name. They look first too."""
+        """
+        With a long C{retry_interval}, a client agent that has lost its server also waits before it joins the other
+        cluster, and joins it after at most about C{FOLLOW_SECONDS}.
+        """
         self.move_name(retry_interval="31s")
         self.lose_server()
         self.assertEqual(alive(self.new), ["server2"])
         self.cluster.until(lambda: "server2" in alive(self.client), FOLLOW_SECONDS + 5)
 
     def test_doctor(self):
+        """
+        The doctor reports C{other-cluster} while a client agent waits for its own servers and its name leads to another
+        cluster.
+        """
         self.move_name()
         self.lose_server()
         self.assertIn("other-cluster", problems(self.client))
@@ -78,6 +89,10 @@ class NameLeadsElsewhereTests(LoggingTestCase):
         return finding(self.client, "separate-clusters")["Action"]
 
     def test_adviceToMoveBack(self):
+        """
+        If the former server returns after the client agent has joined another cluster, the doctor explains how to move
+        back. After a leave and a restart with the old address, the agent is in its former cluster without findings.
+        """
         self.assertIn("The servers need no change. To move this agent back", self.follow_before_return())
         self.client.ask("PUT", "/v1/agent/leave")
         self.cluster.until(lambda: not self.client.is_up)
@@ -87,12 +102,20 @@ class NameLeadsElsewhereTests(LoggingTestCase):
         self.assertEqual((alive(self.client), problems(self.client)), (["client1", "server1"], []))
 
     def test_adviceToStay(self):
+        """
+        If the former server returns after the client agent has joined another cluster, the doctor suggests
+        C{force-leave -prune}. After that, the agent stays in the new cluster without findings.
+        """
         self.assertIn("force-leave -prune", self.follow_before_return())
         self.client.ask("PUT", "/v1/agent/force-leave/server1?prune")
         self.cluster.advance(10)
         self.assertEqual((alive(self.client), problems(self.client)), (["client1", "server2"], []))
 
     def test_ownServerReturns(self):
+        """
+        If its own server returns within C{FOLLOW_SECONDS}, a client agent rejoins it and does not join the other
+        cluster.
+        """
         self.move_name()
         self.lose_server()
         self.cluster.advance(FOLLOW_SECONDS - 15)
@@ -101,12 +124,16 @@ class NameLeadsElsewhereTests(LoggingTestCase):
         self.assertEqual((alive(self.client), problems(self.client)), (["client1", "server1"], []))
 
     def test_explicitJoin(self):
+        """An explicit join through the HTTP API makes a waiting client agent join the other cluster at once."""
         self.move_name()
         self.lose_server()
         self.client.ask("PUT", f"/v1/agent/join/{self.new.address}")
         self.assertEqual(alive(self.client), ["client1", "server2"])
 
     def test_firstJoinOfAStart(self):
+        """
+        A restarted client agent joins the cluster to which its name now leads, without waiting for its former server.
+        """
         self.move_name()
         self.lose_server()
         self.client.kill()
@@ -134,7 +161,10 @@ class RenamedServerTests(LoggingTestCase):
     """A server returns at once with its data, under a new name and at a new address."""
 
     def test_formerNameFails(self):
-        """The failure of its former name changes nothing: it gets the leader's writes, and is not missed."""
+        """
+        When gossip declares a renamed server's former name failed, the server still gets the leader's writes, and the
+        doctor finds nothing wrong.
+        """
         cluster = self.start(3, autopilot={"min_quorum": 3}, gossip_lan={"suspicion_mult": 15})
         leader = cluster.leader()
         server = next(one for one in cluster.servers if one is not leader)
@@ -170,6 +200,10 @@ class EmptyServerTests(FormingTestCase):
         return first, *others
 
     def test_loneLeaderDoesNotSearch(self):
+        """
+        A leader that is left alone makes no join attempts, so a new empty server at the address in its C{retry_join}
+        stays alone.
+        """
         first, _ = self.lose_first(2)
         self.cluster.advance(5)
         self.events.clear()
@@ -178,7 +212,10 @@ class EmptyServerTests(FormingTestCase):
         self.assertEqual((alive(first), self.lines("joining")), (["new"], []))
 
     def test_eachMomentOfAStart(self):
-        """A server that searches does not take the founder of another cluster, before or after that has its ID."""
+        """
+        A server that searches for its lost peers never joins a new server that founds another cluster at a peer's
+        address. The new server starts ten times with a slow disk, so that the search meets it at different moments.
+        """
         first, second, _ = self.lose_first(3)
         second.kill()
         self.cluster.advance(20)
@@ -190,7 +227,9 @@ class EmptyServerTests(FormingTestCase):
             first.kill()
 
     def test_restartShowsItsID(self):
-        """A server with Raft data never looks like an empty one, at any moment of its start."""
+        """
+        A restarted server with Raft data knows its cluster's ID as soon as its gossip starts, even with a slow disk.
+        """
         (server,) = self.make({"bootstrap": True})
         self.cluster.advance(5)
         server.kill()
@@ -200,7 +239,10 @@ class EmptyServerTests(FormingTestCase):
         self.assertTrue(server.agent.pools.own_cluster.id)
 
     def test_unfinishedRetryJoin(self):
-        """An unfinished C{retry_join} goes on at a leader that has met its cluster."""
+        """
+        A restarted leader that has found its cluster keeps trying a C{retry_join} address that has not responded yet,
+        and joins that server when it starts.
+        """
         late, leader, _ = self.make({}, {"bootstrap": True}, {"retry_join": ["server2"], "retry_interval": "1s"})
         late.kill()
         self.cluster.advance(20)
@@ -241,16 +283,28 @@ class DatacenterNameTests(LoggingTestCase):
         return second
 
     def test_rebuilt(self):
+        """
+        An empty server that replaces dc2's server at the same address is joined again, and then knows both datacenters.
+        """
         self.assertEqual(self.datacenters_after_replacement(), ["dc1", "dc2"])
 
     def test_stranger(self):
+        """A server of a different datacenter that starts at the former address of dc2's server is not joined."""
         self.assertEqual(self.datacenters_after_replacement(datacenter="staging"), ["staging"])
 
     def test_doctorNamesBothClusters(self):
+        """
+        If a second cluster joins under the name dc2, the doctor reports C{shared-datacenter-name} with the servers of
+        both, at the new server and at both agents of dc1.
+        """
         for agent in (self.start_second_dc2(), self.home, self.cluster["client1"]):
             self.assertIn("dc2-server1; new", finding(agent, "shared-datacenter-name")["Cause"])
 
     def test_rebuiltBeforeGossipNoticed(self):
+        """
+        The doctor does not report C{shared-datacenter-name} if dc2 is rebuilt while gossip still lists its dead server
+        as alive.
+        """
         self.other.kill()
         self.start_second_dc2()
         self.assertNotIn("shared-datacenter-name", problems(self.home))

@@ -60,7 +60,7 @@ class ResolveEntriesTests(SynchronousTestCase):
         self.assertEqual((self.asked["provider=a"].called, self.clock.getDelayedCalls()), (True, []))
 
     def test_freed(self) -> None:
-        """The lookups leave no reference cycle, which a server might never free."""
+        """The L{EntryLookups} object is freed as soon as the addresses are resolved, without the cycle collector."""
         started, addresses = [], EntryLookups.addresses
         self.patch(EntryLookups, "addresses", lambda lookups: started.append(ref(lookups)) or addresses(lookups))
         self.successResultOf(self.resolve("10.0.0.2"))

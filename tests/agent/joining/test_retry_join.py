@@ -58,14 +58,17 @@ class RetryJoinTests(SynchronousTestCase):
         return service
 
     def test_atOnce(self) -> None:
-        """All addresses are joined at once; then nothing happens while there are servers."""
+        """L{RetryJoin} passes all addresses to one join, and makes no further attempt after that succeeds."""
         self.answer = 2
         service = self.start("10.0.0.1", "db:7")
         self.clock.pump([30.0] * 10)
         self.assertEqual((self.tried, service.joined), ([["10.0.0.1", "db:7"]], True))
 
     def test_allHaveGone(self) -> None:
-        """An agent that has lost all servers joins again, with retries."""
+        """
+        An agent that has lost all servers tries to join again in each interval, regardless of C{retries_max}, until it
+        succeeds.
+        """
         self.answer = 1
         self.start("10.0.0.1", retries_max=1)
         self.lost, self.answer = True, 0
@@ -84,7 +87,7 @@ class RetryJoinTests(SynchronousTestCase):
         self.assertEqual([call.getTime() for call in self.clock.getDelayedCalls()], [1.0] * 4)
 
     def test_nobody(self) -> None:
-        """Without addresses, nothing happens."""
+        """Without addresses, L{RetryJoin} makes no attempt and does not count as joined."""
         service = self.start()
         self.assertEqual((self.tried, service.joined), ([], False))
 
@@ -104,7 +107,10 @@ class RetryJoinTests(SynchronousTestCase):
         self.assertEqual((len(self.tried), service.joined), (5011, True))
 
     def test_exhausted(self) -> None:
-        """After the maximum number of retries, the agent ends."""
+        """
+        With C{retries_max} of 2, L{RetryJoin} reports L{RetriesExhausted} after the third failed attempt and schedules
+        no more.
+        """
         self.start("10.0.0.1", retries_max=2)
         self.clock.pump([30.0])
         self.assertEqual((len(self.tried), self.ended), (2, []))
@@ -116,20 +122,26 @@ class RetryJoinTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_discovered(self) -> None:
-        """Programs and providers are used again for each attempt, in their order; failures are skipped."""
+        """
+        Each attempt asks the programs and providers again, and joins their addresses in the order of the entries. An
+        entry whose lookup fails is skipped.
+        """
         self.start("10.0.0.1", "provider=x", "provider=y", "exec=z")
         self.found = {"provider=x": ["10.0.0.2", "10.0.0.3"], "exec=z": []}
         self.clock.advance(30.0)
         self.assertEqual(self.tried, [["10.0.0.1"], ["10.0.0.1", "10.0.0.2", "10.0.0.3"]])
 
     def test_noneDiscovered(self) -> None:
-        """If no address is found, this counts as an attempt."""
+        """An attempt in which no provider finds an address joins nothing, but counts toward C{retries_max}."""
         self.start("provider=x", "exec=z", retries_max=1)
         self.clock.advance(30.0)
         self.assertEqual((self.tried, len(self.ended)), ([], 1))
 
     def test_stopped(self) -> None:
-        """When the agent stops, no more attempts are made, and nothing is reported."""
+        """
+        Stopping L{RetryJoin} during a join, a lookup or the wait for a retry leaves no delayed call and reports no
+        failure.
+        """
         self.answer = Deferred()
         for addresses in (("10.0.0.1",), ("exec=z", "exec=y", "10.0.0.1")):
             self.found = {"exec=z": Deferred(lambda waiting: waiting.errback(CannotDiscover("broken off")))}

@@ -37,7 +37,10 @@ class ChangedFilesTests(ConfigurationTestCase):
         return self.reads - before
 
     def test_changes(self) -> None:
-        """A new file, one that was written or replaced or went, and a certificate: each is read once."""
+        """
+        The configuration is reloaded exactly once when a file is added, rewritten, replaced or deleted, or when a
+        certificate that it names changes.
+        """
         self.assertEqual(self.look(), 0)
         path = self.write("b.hcl", 'node_name = "b"', self.folder)
         self.assertEqual([self.look(), self.look()], [1, 0])
@@ -70,7 +73,7 @@ class ChangedFilesTests(ConfigurationTestCase):
                 self.assertEqual([self.look(), self.look()], [1, 0], (protocol, change))
 
     def test_whileItIsRead(self) -> None:
-        """A file that changes while it is read is read once more."""
+        """If a file changes during a reload, one more reload follows and picks up the new content."""
         path = self.write("b.hcl", 'node_name = "b"', self.folder)
         self.look()
         read = self.read

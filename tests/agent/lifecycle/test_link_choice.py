@@ -18,12 +18,15 @@ class LinkChoiceTests(SynchronousTestCase):
         return ClusterParts._is_on_wan_link(parts, peer)
 
     def test_datacenters(self):
-        """Calls to another datacenter use it."""
+        """A call to a server of another datacenter uses the WAN link. A call with the own or no datacenter does not."""
         peers = [Peer("a", "10.0.0.1:8300", datacenter) for datacenter in ("", "dc1", "dc2")]
         self.assertEqual([self.uses_wan(peer) for peer in peers], [False, False, True])
 
     def test_ownDatacenter(self):
-        """Within the datacenter, only a call to a server's single WAN port uses it."""
+        """
+        A call within the datacenter uses the WAN link only if it goes to the port that the server announces in the WAN
+        pool, and that port is not the ordinary server port 8300.
+        """
         for announced, called, expected in (
             ("8302", 8302, True),
             ("8302", 8300, False),

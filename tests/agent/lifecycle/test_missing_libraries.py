@@ -37,7 +37,10 @@ class MissingLibrariesTests(SynchronousTestCase):
         return re.findall(start + r"(.*), which (\S+) needs", outcome.err, re.MULTILINE)
 
     def test_eachSetting(self) -> None:
-        """Each setting that takes a provider is checked."""
+        """
+        C{validate} names the missing Kubernetes library, and the setting that needs it, for each setting that accepts a
+        provider.
+        """
         automatic = 'tls { defaults { verify_outgoing = true } } auto_config { enabled = true intro_token = "t"'
         for key, text in (
             ("retry_join", "retry_join = [%s]"),
@@ -49,12 +52,15 @@ class MissingLibrariesTests(SynchronousTestCase):
             self.assertEqual(self.missing(text % r'"namespace=a provider=\"k8s\""'), [(K8S, key)])
 
     def test_several(self) -> None:
-        """Neither a missing file nor one library hides another library."""
+        """
+        C{validate} names each missing library with each setting that needs it, even if the path of C{pid_file} does not
+        exist.
+        """
         text = f'server = true pid_file = "/none/pid" retry_join = ["provider=aws", "provider=k8s"] {BUCKET}'
         self.assertEqual(self.missing(text), [(AWS, "snapshot_agent"), (AWS, "retry_join"), (K8S, "retry_join")])
 
     def test_plugin(self) -> None:
-        """An unknown provider needs a plugin."""
+        """For an unknown provider in C{retry_join}, C{validate} says that a plugin is needed."""
         self.assertEqual(self.missing('retry_join = ["provider=other"]'), [("a plugin", "retry_join")])
 
     def test_installed(self) -> None:
