@@ -99,7 +99,7 @@ class ElectionTests(SynchronousTestCase):
         self.assertIs(core.role, Role.FOLLOWER)
 
     def test_standsAfterSilence(self) -> None:
-        """After an election timeout without a message, it becomes a candidate. Raft 5.2"""
+        """A follower becomes a candidate after an election timeout without a message from the leader. Raft 5.2"""
         core = member()
         core.receive(AppendEntries(1), "b", 10.0)
         core.wake(12.0)
@@ -130,7 +130,7 @@ class ElectionTests(SynchronousTestCase):
         self.assertIs(core.role, Role.LEADER)
 
     def test_refusalsDoNotCount(self) -> None:
-        """A vote that is refused counts for nothing. Raft 5.2"""
+        """A refused pre-vote does not count towards the majority that a candidate needs. Raft 5.2"""
         core = member()
         core.wake(10.0)
         core.receive(PreVoteReply(2, False, attempt(core)), "b", 10.0)
@@ -144,7 +144,7 @@ class ElectionTests(SynchronousTestCase):
         self.assertEqual(ask(core, RequestVote(2, "b", 1, 1), "b"), VoteReply(2, True), "a retry of the first")
 
     def test_voteIsStoredBeforeItIsSaid(self) -> None:
-        """Term and vote are on stable storage before the answer. Raft figure 2"""
+        """A server stores its term and its vote before it sends the reply that grants the vote. Raft figure 2"""
         core = member()
         core.receive(RequestVote(2, "b", 1, 1), "b", 10.0)
         outputs = core.take_output()
@@ -159,7 +159,7 @@ class ElectionTests(SynchronousTestCase):
         self.assertEqual(ask(cluster["a"], RequestVote(2, "b", 1, 1), "b"), VoteReply(2, True))
 
     def test_winnerTellsAllOthers(self) -> None:
-        """Once elected it sends a message to all others, to establish its authority. Raft 5.2"""
+        """A newly elected leader sends AppendEntries to all other servers. Raft 5.2"""
         core = member()
         core.wake(10.0)
         core.receive(PreVoteReply(2, True, attempt(core)), "b", 10.0)
@@ -179,7 +179,7 @@ class ElectionTests(SynchronousTestCase):
         self.assertEqual((core.role, core.leader, core.term), (Role.FOLLOWER, "c", 2))
 
     def test_candidateRefusesOldLeader(self) -> None:
-        """If the term is smaller, it refuses the message and remains a candidate. Raft 5.2"""
+        """A candidate refuses AppendEntries with an older term than its own, and remains a candidate. Raft 5.2"""
         core = member()
         core.wake(10.0)
         core.receive(PreVoteReply(2, True, attempt(core)), "b", 10.0)
@@ -188,7 +188,10 @@ class ElectionTests(SynchronousTestCase):
         self.assertIs(core.role, Role.CANDIDATE)
 
     def test_noWinnerMeansAnotherElection(self) -> None:
-        """If no candidate wins, each times out and starts a new election. Raft 5.2"""
+        """
+        A candidate that has not won when its timeout expires asks for pre-votes again, and then moves to the next term.
+        Raft 5.2
+        """
         core = member()
         core.wake(10.0)
         core.receive(PreVoteReply(2, True, attempt(core)), "b", 10.0)
@@ -247,7 +250,10 @@ class ReplicationTests(SynchronousTestCase):
         self.assertEqual(core.commit_index, 2)
 
     def test_appliesOnlyWhatItsDiskHas(self) -> None:
-        """Departure from Raft dissertation 10.2.1: an entry is committed here only when this disk has it, too."""
+        """
+        A leader commits an entry only when its own disk has it, even if both followers have confirmed it. This departs
+        from Raft dissertation 10.2.1.
+        """
         core = member()
         core.wake(10.0)
         core.receive(PreVoteReply(2, True, attempt(core)), "b", 10.0)
@@ -280,14 +286,18 @@ class ReplicationTests(SynchronousTestCase):
         self.assertIn(Commit(2), core.take_output())
 
     def test_followerCommitsNoFurtherThanItAgrees(self) -> None:
-        """Commit index = min(leaderCommit, index of last new entry). Raft figure 2"""
+        """
+        A follower commits only up to the last entry of the leader's message, even if the leader's commit index is
+        higher. Raft figure 2
+        """
         core = member(1, 1, 1)
         core.receive(AppendEntries(2, "", 1, 1, 3, (entry(1, 2, "v2"),)), "b", 10.0)
         self.assertEqual(core.commit_index, 2)
 
     def test_leaderTellsNoFurtherThanItKnows(self) -> None:
         """
-        A probe contains no commit index beyond the entries that it proves; hashicorp/raft would use it. Raft figure 2
+        When a leader probes a follower's log at an earlier index, the commit index in the probe is no higher than that
+        index, because hashicorp/raft would use it. Raft figure 2
         """
         core = leader(1, 1, 1)
         acknowledge(core, "b", 4)
@@ -309,7 +319,7 @@ class ReplicationTests(SynchronousTestCase):
         self.assertEqual((reply.success, reply.no_retry_backoff), (False, True))
 
     def test_successMeansStored(self) -> None:
-        """The response is sent after the entries are durable. Raft figure 2"""
+        """A follower stores new entries before it sends the reply that confirms them. Raft figure 2"""
         core = member(1)
         core.receive(AppendEntries(1, "", 1, 1, 0, (entry(1, 2, "x"),), 7), "b", 10.0)
         outputs = core.take_output()
@@ -349,7 +359,10 @@ class ReplicationTests(SynchronousTestCase):
         self.assertEqual((first, core.log.last), (second, 2))
 
     def test_nextIndexStartsAfterTheLog(self) -> None:
-        """A new leader starts with the index after its own last entry. Raft 5.3"""
+        """
+        A new leader's first message to a follower contains only the entry that it has appended after its old log. Raft
+        5.3
+        """
         core = member(1, 1, 1)
         core.wake(10.0)
         core.receive(PreVoteReply(2, True, attempt(core)), "b", 10.0)
@@ -405,7 +418,10 @@ class SafetyTests(SynchronousTestCase):
         self.assertFalse(ask(core, RequestVote(3, "b", 2, 2), "b").granted, "a shorter log of the same term")
 
     def test_logAheadGetsVote(self) -> None:
-        """The log with the later last term, or else the longer one, is more up-to-date. Raft 5.4.1"""
+        """
+        A candidate gets the vote if its log has a later last term than the voter's, or the same term and at least the
+        same length. Raft 5.4.1
+        """
         for index, term in ((1, 3), (3, 2), (4, 2)):
             self.assertTrue(ask(member(1, 1, 2), RequestVote(3, "b", index, term), "b").granted)
 
@@ -436,7 +452,9 @@ class TimingTests(SynchronousTestCase):
     """Raft 5.6: timing and availability."""
 
     def test_heartbeatsAreMuchMoreFrequentThanTimeouts(self) -> None:
-        """broadcastTime << electionTimeout: the shortest timeout has five heartbeats. Raft 5.6"""
+        """
+        A leader sends a follower at least five messages within the shortest election timeout of one second. Raft 5.6
+        """
         core = leader()
         times = []
         now = 10.0
@@ -450,7 +468,10 @@ class TimingTests(SynchronousTestCase):
         self.assertGreaterEqual(len(times), 5)
 
     def test_leaseIsShorterThanTimeouts(self) -> None:
-        """A lease longer than the shortest election timeout is refused. Raft dissertation 6.4.1"""
+        """
+        L{Timing} refuses a lease longer than the heartbeat timeout, an election timeout of zero, and a limit of zero
+        requests in flight. Raft dissertation 6.4.1
+        """
         self.assertRaises(ValueError, Timing, heartbeat=1.0, lease=1.1)
         self.assertRaises(ValueError, Timing, election=0.0)
         self.assertRaises(ValueError, Timing, in_flight_max=0)
@@ -488,7 +509,7 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual((core.log.last, core.commit_index, core.members.voters), (9, 9, frozenset("bc")))
 
     def test_followingEntriesAreKept(self) -> None:
-        """If the snapshot describes a prefix of its log, entries following it are retained. Raft 7"""
+        """A follower that installs a snapshot of the beginning of its log keeps the entries after it. Raft 7"""
         core = member(1, 1, 1, 1)
         core.receive(InstallSnapshot(2, "", 2, 1, configuration("a", "b", "c"), 1), "b", 10.0)
         core.snapshot_installed(10.0)

@@ -19,18 +19,25 @@ class ReadIndexTests(SynchronousTestCase):
         cluster.run()
 
     def test_commits(self) -> None:
-        """The follower commits it without another message."""
+        """
+        A follower commits an entry as soon as it is given the entry's index and term as a read index, without another
+        message from the leader.
+        """
         self.assertFalse(self.follower.has_committed(self.index, self.term))
         self.follower.note_read_index(self.index, self.term, self.cluster.now)
         self.assertTrue(self.follower.has_committed(self.index, self.term))
 
     def test_otherTerm(self) -> None:
-        """An entry of another term at this index is another entry."""
+        """A follower does not commit its entry if the read index comes with another term than the entry has."""
         self.follower.note_read_index(self.index, self.term + 1, self.cluster.now)
         self.assertLess(self.follower.commit_index, self.index)
 
     def test_laterSnapshot(self) -> None:
-        """A snapshot after the index may be an archive that is never committed, by this leader or the next."""
+        """
+        After a follower has installed a snapshot, C{has_committed} is true for the snapshot's own index and term, but
+        false for earlier indexes and for the next leader's term. The snapshot may be a restored archive that is never
+        committed.
+        """
         follower, now, archive = self.follower, self.cluster.now, self.index + 100
         snapshot = InstallSnapshot(
             self.term, last_log_index=archive, last_log_term=self.term, configuration=follower.members.latest

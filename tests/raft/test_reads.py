@@ -12,12 +12,14 @@ class RoundsTests(SynchronousTestCase):
     """Numbers and times of sent messages."""
 
     def test_numbersGrow(self) -> None:
-        """Each message has a unique number."""
+        """L{Rounds} numbers the messages consecutively from 1, even if they are sent at the same time."""
         rounds = Rounds()
         self.assertEqual([rounds.start(1.0, 9.0) for _ in range(3)], [1, 2, 3])
 
     def test_neverLaterThanItWas(self) -> None:
-        """The returned time is up to a hundredth of a second too early, but never too late."""
+        """
+        C{sent_at} returns the time at which a message was sent, up to C{ROUND_SECONDS} too early but never too late.
+        """
         rounds = Rounds()
         sent = [(rounds.start(step / 700, 99.0), step / 700) for step in range(1, 5000)]
         for number, at in sent:
@@ -34,7 +36,10 @@ class RoundsTests(SynchronousTestCase):
         self.assertIsNone(rounds.sent_at(2))
 
     def test_oldTimesGo(self) -> None:
-        """Times that are not needed any more are dropped."""
+        """
+        L{Rounds} forgets the sending times of old messages and keeps the recent ones, so that fewer than 600 of 10,000
+        remain.
+        """
         rounds = Rounds()
         for step in range(10000):
             rounds.start(step / 10, 2.5)
@@ -63,7 +68,7 @@ class ReadsTests(SynchronousTestCase):
         self.assertEqual(reads.confirmed(99, 5), [(3, 5), (4, 5)])
 
     def test_anyRoundWillDo(self) -> None:
-        """Every later round confirms a read, whatever its purpose."""
+        """The confirmation of a later round of heartbeats also releases the reads that waited for an earlier round."""
         reads = Reads()
         reads.add(1, 5)
         reads.start_round(10)
@@ -72,7 +77,7 @@ class ReadsTests(SynchronousTestCase):
         self.assertEqual(reads.confirmed(12, 5), [(1, 5), (2, 5)])
 
     def test_waitsForTheCommit(self) -> None:
-        """A read of uncommitted entries continues to wait."""
+        """A read whose round is confirmed is released only when the commit index has reached the read's index."""
         reads = Reads()
         reads.add(1, 5)
         reads.start_round(10)
@@ -80,7 +85,7 @@ class ReadsTests(SynchronousTestCase):
         self.assertEqual(reads.confirmed(10, 5), [(1, 5)])
 
     def test_takeAll(self) -> None:
-        """All waiting reads can be failed, once."""
+        """C{take_all} removes and returns the tickets of all waiting reads, whether their round has started or not."""
         reads = Reads()
         reads.add(1, 5)
         reads.start_round(10)
@@ -92,7 +97,10 @@ class TimingTests(SynchronousTestCase):
     """Consul's raft_multiplier."""
 
     def test_multiplied(self) -> None:
-        """Heartbeat, election and lease times grow with it, but not the commit timeout; 5 is the default."""
+        """
+        L{Timing.for_multiplier} scales the heartbeat, election and lease times, but not the commit timeout. Without an
+        argument it gives the default timing.
+        """
         fast, slow = Timing.for_multiplier(1), Timing.for_multiplier(10)
         self.assertEqual((fast.heartbeat, fast.election, fast.lease, fast.commit), (1.0, 1.0, 0.5, 0.05))
         self.assertEqual((slow.heartbeat, slow.election, slow.lease, slow.commit), (10.0, 10.0, 5.0, 0.05))

@@ -27,7 +27,10 @@ class WindowTests(SynchronousTestCase):
     """L{SendWindow}."""
 
     def test_links(self):
-        """The send window fills each link but not its queue, also when the link changes."""
+        """
+        On each of several links in turn, the send window adapts so that it uses more than 80% of the bandwidth, data is
+        queued for less than 0.75 seconds, and the window stays within its maximum.
+        """
         window = SendWindow()
         for link in ((1000, 0.001), (2, 0.3), (100, 0.3), (1, 0.01), (20, 0.04), (20, 0.6)):
             share, wait = transfer(window, *link)

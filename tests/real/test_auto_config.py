@@ -26,8 +26,9 @@ reactor.run()
 class AutoConfigTests(ExampleTestCase):
     def test_eachWayToStart(self) -> None:
         """
-        Each program stops cleanly while it waits for the servers. Then the command gets the configuration, and the
-        others start from its file, without the intro token.
+        An agent with C{auto_config} stops cleanly while it waits for the servers, whether it runs as the command, under
+        twist or in an application. With a server, the command fetches and saves the configuration, and the other two
+        start from that file without the intro token.
         """
         twist, application = (*TWIST, "--log-format=text", "txconsul"), (sys.executable, "-c", _APPLICATION)
         for program in (application, twist, AGENT):

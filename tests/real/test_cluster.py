@@ -44,8 +44,8 @@ class PausedLeaderTests(ProcessTestCase):
 
     def test_past(self) -> None:
         """
-        After the others have written, the old leader does not answer reads from its outdated state, although it finds
-        requests on open connections before it checks the time.
+        A leader that resumes after a pause answers reads with the value that the other servers wrote meanwhile, even
+        for requests that were already waiting on its open connections.
         """
         cluster = Cluster(self.directory, **PATIENT)
         self.addCleanup(cluster.stop)

@@ -155,7 +155,10 @@ class DamageTests(ProcessTestCase):
             process.kill()
 
     def test_truncatedSegment(self) -> None:
-        """A segment that is shorter than it was made stops the start: no crash leaves that."""
+        """
+        A log segment file that was cut short stops the start, with a message that names the file and warns against
+        deleting the data directory.
+        """
         start, _ = self.batches()[-1]
         os.truncate(self.segment, start + 10)
         self.refused(f"{self.segment}: the file was cut short", "Do not delete the data directory")

@@ -29,7 +29,10 @@ class DatacentersPageTests(PageTestCase):
         return {finding["Problem"] for finding in self.get(host, "txconsul/diagnosis").json()["Findings"] or ()}
 
     def test_commands(self):
-        """Each writes what the page shows. In the end, both datacenters sign, and lack only agent tokens."""
+        """
+        Each command of C{datacenters.md} prints what the page shows. In the end, both datacenters issue service
+        certificates, and the diagnosis finds nothing but missing permissions.
+        """
         self.host, self.port = self.bind_host, 8500
         self.places = {"127.0.0.11": self.own_address()[0], "127.0.0.12": self.host}
         self.assertGreater(self.follow(self.page.read_text()), 25)

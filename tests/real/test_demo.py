@@ -55,7 +55,10 @@ class DemoTests(ProcessTestCase):
         return demo, Supervisor(directory).pids().values()
 
     def test_tour(self):
-        """All steps pass without a uvicorn that fits, and nothing remains. Each step has a deadline of its own."""
+        """
+        C{demo tour} passes all nine steps although the installed uvicorn is too old, and leaves no process or file
+        behind.
+        """
         (self.directory / "uvicorn.py").write_text("raise ModuleNotFoundError('uvicorn')")
         (self.directory / "uvicorn-0.1.egg-info").write_text("Name: uvicorn\nVersion: 0.1\n")
         variables = {"TMPDIR": str(self.temporary), "PYTHONPATH": os.pathsep.join([str(self.directory), str(ROOT)])}
@@ -77,7 +80,10 @@ class DemoTests(ProcessTestCase):
             self.assertIn(message, str(error))
 
     def test_healthy(self):
-        """The doctor can check everything, there are keys, and web calls db and api, which have no proxy."""
+        """
+        A demo cluster has a complete diagnosis without findings, some keys, and a service web whose upstreams db and
+        api need no proxy. The api serves C{/orders} to web, and refuses C{/admin} with 403.
+        """
         with DemoCluster(datacenters=1, servers=1, clients=0) as demo:
             get = partial(demo.service_agent().call, "GET")
             self.comes(lambda: get("/v1/txconsul/diagnosis").get("NotChecked") or [], [])
@@ -90,13 +96,13 @@ class DemoTests(ProcessTestCase):
             self.assertIn(": 403 ", str(self.assertRaises(ClusterError, fetch, api, "GET", "/admin")))
 
     def test_releasesOfUvicorn(self):
-        """An old release counts as none."""
+        """The demo regards uvicorn as available only if release 0.47.0 or later is installed."""
         missing = metadata.PackageNotFoundError()
         self.patch(metadata, "version", Mock(side_effect=[missing, "0.46.1", "0.47.0", "1.0.0rc1"]))
         self.assertEqual([demo_cluster._has_uvicorn() for _ in range(4)], [False, False, True, True])
 
     def test_interrupted(self):
-        """After Ctrl-C, nothing remains."""
+        """A demo that gets SIGINT while it starts ends with status 0, and leaves no process or file behind."""
         demo, pids = self.starting_demo()
         demo.signal(signal.SIGINT)
         self.assertEqual((demo.wait(), self.remains(pids)), (0, []))
@@ -108,7 +114,10 @@ class DemoTests(ProcessTestCase):
         self.comes(lambda: self.remains(pids), [])
 
     def test_finding(self):
-        """Commands do not choose among several demos, and ignore those of other users."""
+        """
+        C{demo status} reports an error if the only demo is not ready or if several run, and does not find the demos of
+        another user.
+        """
         self.patch(tempfile, "tempdir", str(self.temporary))
         for message in "not ready yet", "Several demos run":
             self.enterContext(supervising("txconsul-demo-")).start("program", "this")
@@ -119,7 +128,10 @@ class DemoTests(ProcessTestCase):
 
 class ProcessClusterTests(SynchronousTestCase):
     def test_agentDoesNotStart(self):
-        """The error names the agent, and has the end of its log."""
+        """
+        If an agent ends at its start, L{ProcessCluster} raises an error with the agent's name and the end of its log,
+        and removes its directory.
+        """
         cluster = ProcessCluster(configuration={"colour": "blue"})
         error = self.assertRaises(ClusterError, cluster.start)
         self.assertRegex(str(error), "(?s)^dc1-server1 has ended unexpectedly.*colour")

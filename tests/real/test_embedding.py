@@ -36,14 +36,16 @@ class DocumentationTests(TestCase):
         return output
 
     async def test_asyncio(self) -> None:
-        """The program runs on the reactor for asyncio."""
+        """The first example of the page prints its value when Twisted's asyncio reactor is installed."""
         program = (
             "from twisted.internet import asyncioreactor as r; r.install(); import sys; exec(open(sys.argv[1]).read())"
         )
         self.assertIn(b"blue", await self.run_python("-c", program, self.write_example(0, "program.py")))
 
     async def test_asyncioTask(self) -> None:
-        """A task can await the agent in the reactor's event loop."""
+        """
+        The first example of the page also works when its C{main} runs as an asyncio task in the reactor's event loop.
+        """
         file = Path(self.write_example(0, "program.py"))
         start = "import asyncio; from twisted.internet import asyncioreactor, defer\n"
         start += "asyncioreactor.install(loop := asyncio.new_event_loop())\n"

@@ -32,8 +32,9 @@ class EncryptionTests(EncryptedTestCase):
 
     def test_refused(self) -> None:
         """
-        Invalid data, certificates of another authority, and Raft connections with a client's certificate are refused.
-        Each is logged once. Other connections are served.
+        A server refuses a Raft connection with a client's certificate, invalid TLS data, and an agent with a
+        certificate of another authority, while it serves a valid client. Fifty failed handshakes from one address are
+        logged once.
         """
         server, client = self.agent("server", servers=1), self.agent("client")
         self.started()
@@ -72,7 +73,10 @@ class EncryptionTests(EncryptedTestCase):
                 self.assertEqual(secure.recv(100), b"")
 
     def test_turnedOn(self) -> None:
-        """A datacenter that runs in clear is encrypted step by step, by reloads; all can write after every step."""
+        """
+        A running datacenter without TLS can be switched to required TLS by a series of reloads, and every agent accepts
+        writes along the way.
+        """
         servers = [self.agent(f"server{number}", servers=3, tls={}) for number in range(3)]
         client = self.agent("client", tls={})
         self.started()

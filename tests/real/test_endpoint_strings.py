@@ -57,8 +57,9 @@ class ActivationTests(ProcessTestCase):
 
     def test_restart(self) -> None:
         """
-        The stopping agent serves a connection that it has accepted, and the next agent those that waited. The sockets
-        stay as they are. Programs get neither the sockets nor their variables.
+        With sockets inherited from systemd, a restart loses no request: the stopping agent serves a connection that it
+        has accepted, and the next agent those that waited. The sockets stay open and keep their mode. A script check
+        inherits neither the sockets nor the C{LISTEN_} variables.
         """
         Path(self.socket_path).chmod(0o600)
         addresses = {"http": "systemd:domain=INET:name=http systemd:domain=UNIX:index=1"}
@@ -96,7 +97,10 @@ class ActivationTests(ProcessTestCase):
         self.assertEqual(Path(self.socket_path).stat().st_mode & 0o777, 0o600)
 
     def test_missing(self) -> None:
-        """Without the socket the configuration is valid, but the agent does not start."""
+        """
+        A configuration with a C{systemd:} address passes C{validate}, but the agent ends with an error if it has
+        inherited no sockets.
+        """
         path = self.configuration(addresses={"http": "systemd:domain=INET:index=0"})
         self.assertEqual(self.run_program(*COMMAND, "validate", path).wait(), 0)
         agent = self.run_agent("-config-file", path)
@@ -108,7 +112,10 @@ class HAProxyTests(ProcessTestCase, Files):
     """HAProxy passes TCP on, with both versions of the header."""
 
     def test_auditLog(self) -> None:
-        """The audit log has the client's address, also with TLS."""
+        """
+        Behind HAProxy with the PROXY protocol, the audit log records the original client's address, for HTTP and for
+        HTTPS.
+        """
         haproxy = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
         if haproxy is None:
             raise SkipTest("haproxy is not installed")

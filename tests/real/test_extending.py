@@ -24,7 +24,10 @@ def files_of(page: Path) -> dict[str, str]:
 
 class ExamplesTests(SynchronousTestCase):
     def test_pagesPassTheirTests(self) -> None:
-        """Each page with an example has a test, which that passes. They share one process, to save time."""
+        """
+        Every page in C{docs/extending} that has an example also has a test, and those tests pass when the page's files
+        are saved and run.
+        """
         if shutil.which("openssl") is None:
             raise SkipTest("needs openssl")
         directory = Path(self.mktemp()).absolute()

@@ -72,7 +72,10 @@ class FailedEntryTests(ProcessTestCase):
         return index
 
     def test_securedCluster(self):
-        """A client agent that has kept running reads the saved data from new servers, with its earlier token."""
+        """
+        After a log entry has stopped a server, C{recover -save -before} saves the earlier data, which a new cluster
+        restores. A client agent that kept running then reads that data with the old token.
+        """
         first = self.found_cluster(FAULTY)
         self.invite(COMMAND, "web")
         servers = dict(zip(SERVERS, [first, *self.add_servers(FAULTY)], strict=True))
@@ -104,7 +107,10 @@ class FailedEntryTests(ProcessTestCase):
         self.comes(lambda: json.loads(self.request("web", "GET", "kv/?keys&consistent")), ["kept"])
 
     def test_recoveringStart(self):
-        """The last line is the same under twist, at a start that C{recover -alone} makes apply the whole log."""
+        """
+        If a log entry fails at the start after C{recover -alone}, an agent under twist ends with status 1. Its last log
+        line names the entry and advises keeping the data, without showing the value.
+        """
         process = self.started()
         self.put("fatal", "hunter2")
         self.stopped(process)

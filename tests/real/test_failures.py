@@ -162,7 +162,10 @@ class AddressTests(ProcessTestCase):
         self.stopped(process)
 
     def test_flags(self) -> None:
-        """Flags alone, with one dash or two, make a server."""
+        """
+        An agent that is configured only by flags, with one dash or two, runs as a server with the given name, address
+        and data directory.
+        """
         host, port = self.own_address()
         data = Path(self.directory / "elsewhere")
         process = self.run_agent(

@@ -13,7 +13,10 @@ class HangingDiskTests(ProcessTestCase):
     """A real agent."""
 
     def test_checkState(self) -> None:
-        """The update of a TTL check takes effect, and other requests get their responses."""
+        """
+        While writing a TTL check's state file hangs, the check's update takes effect and other requests are answered.
+        The state is saved once the write can go on.
+        """
         process = self.started(checks=[{"id": "beat", "name": "beat", "ttl": "1h"}])
         states = Path(self.data, "checks", "state")
         states.mkdir(parents=True, exist_ok=True)

@@ -184,7 +184,10 @@ class HostileTests(ProcessTestCase):
     # ---- what is refused ----
 
     def test_refusals(self) -> None:
-        """Impossible requests get their status, and nothing of them is done."""
+        """
+        Each malformed or oversized request in C{REFUSED} gets its error status and writes no key, and another client is
+        still served.
+        """
         for sent, statuses in REFUSED.items():
             status, got = self.answer(sent)
             self.assertIn(status, statuses, f"{sent[:200]!r}: {got[:300]!r}")
@@ -193,7 +196,10 @@ class HostileTests(ProcessTestCase):
         self.end("impossible requests")
 
     def test_keys(self) -> None:
-        """Odd paths are answered, refused, or sent to the clean path; none reaches a file."""
+        """
+        Each unusual key path in C{KEYS} gets its expected status, and no response contains a system file or an injected
+        header.
+        """
         for rest, statuses in KEYS.items():
             for prefix in (b"/v1/kv/", b"/v1/kv/deep/"):
                 status, got = self.answer(get(prefix + rest))
@@ -204,8 +210,8 @@ class HostileTests(ProcessTestCase):
 
     def test_lyingLengths(self) -> None:
         """
-        A body shorter than it says is nothing at all once the client ends; what follows a longer one is the next
-        request. Without a length there is no body.
+        A request whose body ends before its declared length writes nothing and gets no response. Bytes beyond the
+        declared length are read as the next request, and a request without a length has an empty body.
         """
         self.assertEqual(self.answer(put(b"short", b"Content-Length: 100", body=b"x" * 99), finish=True)[0], 0)
         self.assertEqual(self.answer(put(b"short", b"Transfer-Encoding: chunked", body=b"5\r\nab"), finish=True)[0], 0)

@@ -102,7 +102,10 @@ class HostileTests(ProcessTestCase):
         return received
 
     def test_rubbish(self) -> None:
-        """Each of these connections is closed, and logged once for many."""
+        """
+        The server closes each connection that sends invalid data from C{RUBBISH}, keeps serving others, and logs fewer
+        than 20 warnings for all of them.
+        """
         with self.bounded():
             for _ in range(3):
                 for name, sent in RUBBISH.items():
@@ -119,7 +122,10 @@ class HostileTests(ProcessTestCase):
         self.assertNotIn("Traceback", self.process.output)
 
     def test_noise(self) -> None:
-        """Random bytes behind each first byte do nothing."""
+        """
+        Random bytes after a valid protocol byte cause no traceback and only bounded memory growth, and the server keeps
+        serving.
+        """
         rng = Random(8300)
         with self.bounded():
             for first in (0, 1, 4, 5):
@@ -133,7 +139,10 @@ class HostileTests(ProcessTestCase):
         self.assertNotIn("Traceback", self.process.output)
 
     def test_bombs(self) -> None:
-        """Requests that promise or hold more than any may are cut off before they cost what they would."""
+        """
+        Requests that declare or contain huge lists, maps or strings cause only bounded memory growth, and the server
+        keeps serving.
+        """
         size = REQUEST_BYTES_MAX - 100
         lists = b"\xdd" + struct.pack(">I", size) + b"\x90" * size
         maps = b"\xdd" + struct.pack(">I", size) + b"\x80" * size
@@ -150,7 +159,10 @@ class HostileTests(ProcessTestCase):
                 self.probe()
 
     def test_manyHalves(self) -> None:
-        """Streams full of requests that never become whole are reset when they hold too much."""
+        """
+        When 400 streams of one connection each hold an incomplete request, the server resets streams, keeps its memory
+        bounded, and serves others.
+        """
         half = request(1, "KVS.Get", b"\xdb\x00\x10\x00\x00")
         with self.bounded(), self.link() as link:
             link.sendall(b"\x04")
@@ -167,7 +179,10 @@ class HostileTests(ProcessTestCase):
             self.assertIn(struct.pack(">BBH", 0, 1, 8), received)  # a window update with RST
 
     def test_behindCallsThatWait(self) -> None:
-        """Data after blocking reads has the same memory limit as incomplete requests."""
+        """
+        The server's memory stays bounded when 1,200 streams each send more data behind a blocking read that is still
+        waiting.
+        """
         asked = {"Key": "honest", "AllowStale": True, "MinQueryIndex": 1 << 40, "MaxQueryTime": 60 * 10**9}
         waits = request(1, "KVS.Get", pack(asked))
         more = request(2, "KVS.Get", b"\xdb\x00\x10\x00\x00")
@@ -195,7 +210,7 @@ class HostileTests(ProcessTestCase):
             self.probe()
 
     def test_whoDoesNotRead(self) -> None:
-        """Pings without end, whose answers are not taken, end the connection."""
+        """The server closes the connection of a peer that keeps sending pings without reading the replies."""
         with self.bounded(), self.link() as link:
             link.sendall(b"\x04")
             pings = frame(2, SYN, 0, 7) * 5000
@@ -213,7 +228,10 @@ class HostileTests(ProcessTestCase):
             self.probe()
 
     def test_manyConnections(self) -> None:
-        """A client that uses all connections of its address blocks only itself, and only for a while."""
+        """
+        While one address holds more RPC connections than its limit, HTTP requests are still served. The server closes
+        those silent connections, and then serves RPC again.
+        """
         self.stopped(self.process)
         self.process = self.started(limits={"rpc_max_conns_per_client": 40})
         with ExitStack() as stack:

@@ -48,7 +48,10 @@ class AsyncioTests(AgentTestCase):
         self.assertTrue(asyncio.run(put()))
 
     def test_timeout(self) -> None:
-        """A watch that is interrupted goes on later with the next value."""
+        """
+        A watch whose wait was interrupted by C{asyncio.timeout} can be used again, and yields the next value of its
+        key.
+        """
 
         async def main() -> None:
             async with self.client() as client:
@@ -86,7 +89,10 @@ class AsyncioTests(AgentTestCase):
         self.assertIn("127.0.0.1", asyncio.run(main()))
 
     def test_lockLost(self) -> None:
-        """The task is cancelled only inside the body, and goes on after the error."""
+        """
+        If a lock's key is deleted while a task holds it, C{async with} raises L{LockLost}. The task is not left
+        cancelled, and can go on using the client.
+        """
         seen: list[Lock] = []
 
         async def main() -> None:
@@ -123,7 +129,10 @@ class AsyncioTests(AgentTestCase):
         asyncio.run(main())
 
     def test_lockAndTimeout(self) -> None:
-        """Others' cancellations pass through the lock, which is released."""
+        """
+        An C{asyncio.timeout} that expires while a lock is held raises C{TimeoutError} as usual, and releases the lock.
+        Until then, a second attempt to get the lock raises L{NotAcquired}.
+        """
 
         async def main() -> None:
             async with self.client() as client:
@@ -210,7 +219,10 @@ class ProgramTests(AgentTestCase):
         return program
 
     def test_withoutReactor(self) -> None:
-        """No reactor is installed, and a result can be given to C{asyncio.run}."""
+        """
+        An asyncio program can pass the client's results to C{asyncio.run} and hold a lock without importing Twisted's
+        reactor.
+        """
         self.assertEqual(self.run_python("-c", _PROGRAM).lines, ["True 1", "True", "False"])
 
     def test_asyncioReactor(self) -> None:

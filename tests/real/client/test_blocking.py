@@ -95,7 +95,10 @@ class BlockingTests(AgentTestCase):
         return program.lines
 
     def test_threads(self) -> None:
-        """Threads share a client, exclude each other with a lock, and see their watch end with it."""
+        """
+        Threads that share one client increment a counter under a lock without losing an update, and a watch in another
+        thread ends when the client is closed. The closed client can still write and read a large value.
+        """
         client = self.client()
         client.kv.put("count", "0")
         has_seen_all = threading.Event()
@@ -123,7 +126,11 @@ class BlockingTests(AgentTestCase):
         self.assertEqual([len(entry.value) for entry in client.kv.get_all("large")], [500_000])
 
     def test_loss(self) -> None:
-        """A holder learns of a loss when it waits, when it checks, and at the end. A leader then competes again."""
+        """
+        When a lock's key is deleted, C{wait_lost} returns true, and both C{check} and the end of the block raise
+        L{LockLost}. An election that loses its key runs its function again with a new fencing token. A service is
+        registered only within its C{registered} block.
+        """
         client = self.client()
         with self.assertRaisesRegex(LockLost, "its key was deleted"), self.assertLogs(LOG), client.lock("jobs") as lock:
             lock.check()
@@ -148,14 +155,21 @@ class BlockingTests(AgentTestCase):
         self.assertEqual(self.ask("GET", "/v1/agent/services").json(), {})
 
     def test_processes(self) -> None:
-        """A Python with fewer calls, a fork, and Ctrl-C. The blocking client loads neither Twisted nor asyncio."""
+        """
+        The client works in a Python without the calls that Windows lacks, in a forked child, which does not hold its
+        parent's lock, and when Ctrl-C interrupts the wait for a lock. No session is left. The blocking client loads
+        neither Twisted nor asyncio.
+        """
         self.assertEqual(self.run_python(_PORTABLE)[-2:], ["True", "1"])
         self.assertEqual(self.run_python(_FORK), ["child False True", "parent True True False", "[]"])
         self.assertEqual(self.run_python(_INTERRUPT), ["interrupted"])
         self.comes(lambda: self.ask("GET", "/v1/session/list").json(), [])
 
     def test_cancelledTask(self) -> None:
-        """A task that is cancelled after it was given a result, but has not seen it, loses nothing."""
+        """
+        Cancelling a task just as its result arrives loses nothing: a watch yields that value again, no session is left
+        behind, and the event loop reports no error.
+        """
         client = Client(self.address, environment={})
 
         async def cancel_late(result: Any) -> None:

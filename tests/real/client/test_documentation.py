@@ -34,7 +34,7 @@ class ExampleTests(AgentTestCase):
         self.assertEqual(program.lines, _PRINTED.findall(code))
 
     def test_application(self) -> None:
-        """C{twistd} runs the application, whose server is registered until it is told to end."""
+        """The page's C{.tac} example, run by C{twistd}, registers a healthy service, and deregisters it at SIGTERM."""
         (self.directory / "files.tac").write_text(examples()["RegisterAService2"])
         twistd = (sys.executable, "-c", "from twisted.scripts.twistd import run; run()")
         program = self.run_program(*twistd, "-noy", "files.tac", "--pidfile=", env={"CONSUL_HTTP_ADDR": self.address})

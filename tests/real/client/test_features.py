@@ -49,11 +49,16 @@ class CommandTests(BlockingTestCase):
         holder.wait()
 
     def test_lock(self) -> None:
-        """With one holder."""
+        """
+        The client's lock and the C{lock} command exclude each other: neither gets the lock while the other holds it.
+        """
         self.compete(lambda wait: self.client.lock("jobs", wait=wait, like_command=True))
 
     def test_semaphore(self) -> None:
-        """For the second of two places."""
+        """
+        With one of a semaphore's two places taken, the client and C{lock -n=2} exclude each other from the second
+        place.
+        """
         with self.client.semaphore("jobs", 2):
             self.compete(lambda wait: self.client.semaphore("jobs", 2, wait=wait), "-n=2")
 
@@ -84,7 +89,10 @@ class MissingFeatureTests(RealConsul, BlockingTestCase):
     """Consul has none of txconsul's own features."""
 
     def test_keys(self) -> None:
-        """Each one raises an error that says so, and no key is written."""
+        """
+        With a Consul agent, key TTLs, scans and key events raise L{Unsupported} with a message that names Consul, and
+        no key is written.
+        """
         kv = self.client.kv
         for call in (
             lambda: kv.put("a", "1", ttl=5),
@@ -97,7 +105,9 @@ class MissingFeatureTests(RealConsul, BlockingTestCase):
         self.assertEqual(kv.get_all(""), [])
 
     def test_named_ports(self) -> None:
-        """No instance is registered without its ports, and a lookup by name does not just find nothing."""
+        """
+        With a Consul agent, registering named ports or looking up a service by a port's name raises L{Unsupported}.
+        """
         services = self.client.services
         services.register("db", 5432)
         self.comes(lambda: len(services.healthy("db")), 1)

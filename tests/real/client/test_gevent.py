@@ -46,7 +46,10 @@ class GeventTests(ProcessTestCase):
         skip = "there is no gevent"
 
     def test_patchedLater(self):
-        """Requests, handshakes of TLS and several transports work, also if the client's thread runs already."""
+        """
+        Clients that were created before gevent patched the process still make requests, attempt TLS and serve httpx
+        transports, whether or not they were used before. No asyncio loop appears to be running afterwards.
+        """
         self.started()
         for mode in ("unused", "used"):
             command = [sys.executable, "-c", PROGRAM, f"unix://{self.socket_path}", mode]

@@ -13,7 +13,10 @@ from tests.real.process import DEADLINE_SECONDS
 
 class DutyTests(AgentTestCase):
     def test_table(self) -> None:
-        """Each duty has its result in all six places, except where the table names another for tcp:."""
+        """
+        The client and server transports of C{tcp:}, C{ssl:} and C{mesh:} connections each give the result that the
+        table C{DUTIES} expects for every behaviour in it.
+        """
         command = (
             sys.executable,
             "-m",

@@ -52,14 +52,20 @@ class DualStackTests(SynchronousTestCase):
         return type(address), address.host
 
     def test_tcp(self) -> None:
-        """Both wildcard addresses accept both families."""
+        """
+        A listener on C{0.0.0.0} or C{::} accepts both IPv4 and IPv6 connections, and reports an IPv4 client with an
+        IPv4 address.
+        """
         for interface in ("0.0.0.0", "::"):
             with open_listener(interface, 0) as listener:
                 self.assertEqual(self.peer(listener, "127.0.0.1"), (IPv4Address, "127.0.0.1"))
                 self.assertEqual(self.peer(listener, "::1"), (IPv6Address, "::1"))
 
     def test_udp(self) -> None:
-        """A response comes from the address to which the request was sent."""
+        """
+        A UDP port on C{0.0.0.0} answers IPv4 and IPv6 requests from the address to which each was sent, and sees an
+        IPv4 sender with an IPv4 address.
+        """
         port = open_datagrams(8600, "0.0.0.0", Echo(), MemoryReactor())
         self.addCleanup(port.stopListening)
         for host, request, sender in (

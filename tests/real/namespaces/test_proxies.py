@@ -24,7 +24,10 @@ class FederationTests(SynchronousTestCase):
         return Namespace(site)
 
     def test_tinyproxy(self) -> None:
-        """HTTP CONNECT."""
+        """
+        Two datacenters forward writes to each other through an HTTP CONNECT proxy, fail while it is down, and recover
+        when it is back.
+        """
         middle = self.make_proxy_namespace("tinyproxy")
         (middle.site.directory / "proxy.conf").write_text(
             f"Port {PORT}\nListen 0.0.0.0\nConnectPort 8300\nConnectPort 8302\nBasicAuth {USER} {PASSWORD}\n"
@@ -32,7 +35,10 @@ class FederationTests(SynchronousTestCase):
         self.federate(middle, "http", lambda: middle.start("tinyproxy", "-d", "-c", "proxy.conf"))
 
     def test_microsocks(self) -> None:
-        """SOCKS5."""
+        """
+        Two datacenters forward writes to each other through a SOCKS5 proxy, fail while it is down, and recover when it
+        is back.
+        """
         middle = self.make_proxy_namespace("microsocks")
         self.federate(middle, "socks5", lambda: middle.start("microsocks", "-p", str(PORT), "-u", USER, "-P", PASSWORD))
 

@@ -63,7 +63,10 @@ class IptablesTests(SynchronousTestCase):
         return self.listeners[listener]
 
     def test_redirected(self) -> None:
-        """Everything goes to the proxy, except its own connections, local ones, and what is excluded."""
+        """
+        The firewall rules redirect inbound and outbound TCP connections to the proxy's ports, except the proxy's own
+        connections, those to loopback, and those of excluded ports, networks and users.
+        """
         exclusions = f"-exclude-inbound-port 81 -exclude-outbound-port 81:82 -exclude-uid {OTHER_UID}"
         outcome = self.redirect(*exclusions.split(), "-exclude-outbound-cidr", "10.0.0.128/25")
         self.assertEqual((outcome.out, outcome.err), (b"    Successfully applied traffic redirection rules\n", ""))
@@ -77,7 +80,10 @@ class IptablesTests(SynchronousTestCase):
         self.assertEqual(self.receiver(self.pod, "127.0.0.1", 80), "pod 80")
 
     def test_dns(self) -> None:
-        """To a port of this host, or all queries to another host."""
+        """
+        C{-consul-dns-port} redirects only DNS queries for localhost to that port, while C{-consul-dns-ip} redirects
+        queries for another name server to that address. Both apply to TCP and UDP.
+        """
         self.redirect("-consul-dns-port", "8600")
         self.assertEqual(self.receiver(self.pod, "127.0.0.1", 53), "pod 8600")
         self.assertEqual(self.receiver(self.pod, "127.0.0.1", 53, kind=socket.SOCK_DGRAM), "pod udp 8600")
@@ -100,7 +106,10 @@ class IptablesTests(SynchronousTestCase):
         self.assertIn("--dport 99", self.pod.run("iptables -t nat -S"))
 
     def test_ipv6(self) -> None:
-        """With a dual stack, both families are redirected. A run without it removes that, and warns."""
+        """
+        With C{CONSUL_DUAL_STACK}, both IPv6 and IPv4 connections are redirected. A later run without it removes the
+        IPv6 rules, and warns that IPv6 bypasses the proxy.
+        """
         if reason := ipv6_skip_reason():
             raise SkipTest(reason)
         outside, excluded, pod = "fd00::1", "fd00::81", "fd00::2"

@@ -35,20 +35,28 @@ class SecurePageTests(SynchronousTestCase):
         self.follow("\n".join(["```console", *lines, "```"]))
 
     def test_gettingStarted(self):
-        """Two servers form one datacenter, and a third one another."""
+        """
+        The commands for a secured cluster in C{getting-started.md} give one datacenter with two servers, and a second
+        datacenter with one.
+        """
         self.follow(self.start("getting-started.md").partition("## A secured cluster")[2].partition("\n## ")[0])
         self.check("one$ sleep 1; txconsul catalog nodes", "Node ...", "one ...", "two ...")
         self.check("one$ sleep 1; txconsul catalog nodes -datacenter dc2", "Node ...", "far ...")
 
     def test_tutorial(self):
-        """The shop sells an apple, with a token for each program."""
+        """
+        The commands of the tutorial's chapter "Secure it" run as the page shows, with its C{kv put} expected to fail.
+        """
         chapter = self.start("tutorial.md").partition("\n## Secure it\n")[2].partition("\n### ")[0]
         for program in ROOT.glob("examples/shop/*.py"):
             shutil.copy(program, self.machines["one"].directory)
         self.follow(chapter.replace("\n$ ", "\none$ ").replace("$ txconsul kv put", "$ ! txconsul kv put"))
 
     def test_twoDatacenters(self):
-        """Six servers and two client agents carry a request between two Envoys, and the doctor finds nothing."""
+        """
+        The commands of C{secure.md} give two healthy datacenters with three voters each, in which web reaches db
+        through Envoy and no log has a secret. After the page's steps to remove a machine, its agent's requests fail.
+        """
         setup, _, removal = self.start("secure.md", envoy=(envoy_program(), "--concurrency", "1")).partition(REMOVAL)
         self.follow(setup)
         for datacenter in ("dc1", "dc2"):

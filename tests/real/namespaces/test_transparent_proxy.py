@@ -92,7 +92,11 @@ class TransparentProxyTests(NodeTestCase):
     """With IPv4."""
 
     def test_services(self) -> None:
-        """Through a client agent: virtual addresses, single instances, the outside, and permissive mTLS."""
+        """
+        A transparent proxy reaches other services by their virtual addresses, and hosts outside the mesh directly.
+        Config entries then allow dialing an instance directly, admit callers without mTLS, and block the outside; an
+        intention that denies closes the connection.
+        """
         cluster = Datacenter(self.node, "dc1", SERVER, CLIENT)
         page = section("Run one").replace("-proxy-uid envoy", f"-proxy-uid {PROXY_UID}")
         *_, (intention, _), (redirect, output) = page.commands()
@@ -162,7 +166,10 @@ class TransparentProxyTests(NodeTestCase):
         return headers.get("x-forwarded-client-cert", "").rpartition("/svc/")[2].partition(";")[0]
 
     def test_destinations(self) -> None:
-        """TCP, TLS and HTTP through a terminating gateway. They disturb no other connection."""
+        """
+        A transparent proxy reaches external TLS, TCP and HTTP destinations through a terminating gateway. Other
+        connections to the same ports, and those on which the server speaks first, still reach their own targets.
+        """
         node, cluster = self.node, Datacenter(self.node, "dc1", SERVER)
         files = certificate_files("localhost")
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -208,7 +215,7 @@ class TransparentProxyTests(NodeTestCase):
             self.assertEqual(client.recv(1), b"!")
 
     def test_imported(self) -> None:
-        """A service of a cluster peer has a virtual address."""
+        """A transparent proxy reaches a service that a peered cluster exports, at that service's virtual address."""
         here, there = Datacenter(self.node, "dc1", SERVER), Datacenter(self.node, "dc2", CLIENT)
         there.call(
             "POST", "peering/establish", {"PeerName": "dc1", **here.call("POST", "peering/token", {"PeerName": "dc2"})}
@@ -227,7 +234,10 @@ class IPv6Tests(NodeTestCase):
     ipv6 = True
 
     def test_services(self) -> None:
-        """Both forms of a virtual address, explicit upstreams, gateways, and applications of either family."""
+        """
+        In an IPv6 cluster, a transparent proxy reaches a service by its IPv6 and its IPv4 virtual address, and an
+        explicit upstream behind a gateway at both loopback addresses. An intention that denies closes the connection.
+        """
         cluster = Datacenter(self.node, "dc1", SERVER_IPV6, CLIENT_IPV6)
         self.node.namespace.run("ip address add 2001:db8::7 dev lo")
         self.node.application("outside", 80, "2001:db8::7")
