@@ -58,7 +58,10 @@ class TrafficModelTests(MeshTestCase):
     """One test has all rows, since starting the Envoys costs more than a row."""
 
     def test_ways(self) -> None:
-        """Each way follows each change of health, weights and config entries."""
+        """
+        After each change of health, weights or config entries in C{SITUATIONS}, sample requests on each way to the
+        service reach the instances that the model expects.
+        """
         first = SITUATIONS["tcp"][0]
         self.earlier: dict[str, set[str]] = {}
         with ExitStack() as exits:

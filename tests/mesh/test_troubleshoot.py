@@ -23,7 +23,10 @@ class TroubleshootTests(MeshTestCase):
         return run
 
     def test_manual(self) -> None:
-        """The commands of the manual print what it shows. Then the upstream fails its check."""
+        """
+        The C{troubleshoot} commands of the manual print what it shows. C{troubleshoot proxy} then reports a critical
+        upstream as having no healthy endpoints, and an unknown upstream as having no listener.
+        """
         db = self.cluster.service("db", envoy=False)
         web = self.cluster.service("web", upstreams=["db"])
         for words, shown in examples("troubleshooting.md").commands():

@@ -106,13 +106,24 @@ class RequestTests(UvicornTestCase):
         self.assertEqual(allowed.recv(), "still open")
 
     def test_asyncioAndH11(self):
+        """
+        With asyncio, h11 and wsproto, the server applies intentions to requests and WebSockets, and the application
+        gets the normalized path and the true caller instead of forged headers.
+        """
         self.check_server("--loop=asyncio", "--http=h11", "--ws=wsproto")
 
     def test_uvloopAndHttptools(self):
+        """
+        With uvloop, httptools and websockets, the server applies intentions to requests and WebSockets, and the
+        application gets the normalized path and the true caller instead of forged headers.
+        """
         self.check_server("--loop=uvloop", "--http=httptools", "--ws=websockets-sansio")
 
     def test_http2(self):
-        """Envoy calls a service whose protocol is C{http2}. A server that cannot speak it says so at its start."""
+        """
+        Envoy calls a uvicorn service whose protocol is C{http2} by HTTP/2, and intentions apply. A server that is
+        limited to HTTP/1.1 warns that such calls will fail.
+        """
         if find_spec("zttp") is None:
             self.skipTest("zttp is not installed")
         cluster = self.cluster
@@ -137,10 +148,18 @@ class RequestTests(UvicornTestCase):
         self.assertEqual(shop.request(address, "GET /v1/items").status, 403)
 
     def test_withoutSubscriptions(self):
+        """
+        When the agent's route for subscriptions is blocked, intentions still allow and deny whole services, and a
+        caller whose intention has HTTP permissions is refused.
+        """
         blocked = {"http_config": {"block_endpoints": ["/v1/txconsul/mesh/subscribe"]}}
         self.check_older_agent(self.new_cluster(server=blocked, client=None))
 
     def test_consul(self):
+        """
+        At an agent of Consul, intentions allow and deny whole services, and a caller whose intention has HTTP
+        permissions is refused.
+        """
         self.check_older_agent(self.new_cluster(program=[consul()]))
 
 
@@ -182,7 +201,10 @@ class InstanceTests(UvicornTestCase):
             worker.kill()
 
     def test_workers(self):
-        """All workers are one native instance with the flags' fields. It outlasts them, and ends with their parent."""
+        """
+        Two workers are registered as one instance, with the ID, tag and metadata of the flags. The instance's check is
+        still renewed after both workers have ended, and SIGTERM to their parent deregisters it.
+        """
         cluster = self.cluster
         cluster.allow("shop", "web")
         flags = ("-id=web-blue", "-tag=blue", "-meta=version=2")

@@ -66,7 +66,10 @@ class ExposedTests(MeshTestCase):
         return {check["Type"]: check["Status"] for check in cluster.agent.call("GET", "/v1/agent/checks").values()}
 
     def test_failingCheck(self):
-        """An instance gets no requests while its check fails. That holds after a worker and the agent were killed."""
+        """
+        An instance gets no requests while its health check fails, and gets them again when it passes, even after one of
+        its workers and its agent were killed. SIGTERM then deregisters the instance.
+        """
         cluster = self.new_cluster()
         cluster.allow("shop", "web")
         blue, green = new_address(), new_address()
@@ -98,7 +101,10 @@ class ExposedTests(MeshTestCase):
         self.assertNotIn("Traceback", process.output)
 
     def test_prometheus(self):
-        """Prometheus scrapes the path. Such requests have no caller, and count towards no other limit."""
+        """
+        Prometheus scrapes C{/metrics} at the exposed port. Requests at that port have no verified caller despite forged
+        headers, and do not use up the server's limits for connections and requests.
+        """
         needs("prometheus")
         cluster, address, prometheus = self.cluster, new_address(), new_address()
         exposed = new_address(address.host)
@@ -121,7 +127,10 @@ class ExposedTests(MeshTestCase):
         self.assertNotIn("has no effect", process.output)
 
     def test_nodeAddressAndSuccessor(self):
-        """With a wildcard host, the node's address is checked. A successor without the flags has no check or port."""
+        """
+        A server that listens at C{0.0.0.0} is checked at its node's address. When it is started again without the flags
+        for exposing, its HTTP check is removed and the exposed port is closed.
+        """
         cluster = self.cluster
         cluster.write(Kind="service-defaults", Name="web", Expose={"Checks": True})
         address, exposed = Address("0.0.0.0", self.free_port()), Address(cluster.agent.host, self.free_port())

@@ -103,7 +103,10 @@ class ComparisonTests(MeshTestCase):
         return marker, permissions
 
     def test_randomRequests(self):
-        """Both give the same status and path. Only a path that is judged again may be denied by us alone."""
+        """
+        Under random intentions, random requests get the same status and path from uvicorn as through Envoy. Only a path
+        that still has an escape or leading C{//} after normalization may, rarely, be denied by uvicorn alone.
+        """
         cluster, rng = self.cluster, Random(SEED_BASE)
         ours, _ = start_uvicorn(cluster, "web", ECHO, "--http=h11")
         envoy = cluster.service("web", "http").address

@@ -83,9 +83,17 @@ class ConnectionTests(MeshTestCase):
         self.assertIn("Application shutdown complete", self.process.output)
 
     def test_asyncio(self):
+        """
+        On asyncio, the server gives the application the caller's scheme, sends a slow caller its whole response, ends
+        denied WebSockets, and stops despite an idle connection.
+        """
         self.check_server(f"--loop={APPS}:asyncio_loop", "--http=h11", "--ws=wsproto")
 
     def test_uvloop(self):
+        """
+        On uvloop, the server gives the application the caller's scheme, sends a slow caller its whole response, ends
+        denied WebSockets, and stops despite an idle connection.
+        """
         self.check_server(f"--loop={APPS}:uvloop_loop", "--http=httptools", "--ws=websockets-sansio")
 
     def test_lateHandshake(self):
@@ -107,7 +115,10 @@ class ConnectionTests(MeshTestCase):
 
 class StartupTests(MeshTestCase):
     def test_withoutCertificate(self):
-        """A worker does not listen before it has its certificate. A signal ends that wait, with the clean-up."""
+        """
+        A worker whose token cannot get the service's certificate does not listen. SIGINT or SIGTERM ends its wait, and
+        the application's lifespan is shut down.
+        """
         cluster = self.cluster
         variables = cluster.agent.environment(cluster.token("other"))
         for loop, number in (("asyncio", signal.SIGINT), ("uvloop", signal.SIGTERM)):
@@ -131,6 +142,6 @@ class StartupTests(MeshTestCase):
         process.wait_for("served without its lifespan")
 
     def test_requiredLifespan(self):
-        """With C{--lifespan on}, that exception ends the server."""
+        """With C{--lifespan=on}, an exception in the application's lifespan ends the server with the exit status 3."""
         _, process = start_uvicorn(self.cluster, "web", f"{APPS}:raising", "--lifespan=on")
         self.assertEqual(process.wait(), 3)

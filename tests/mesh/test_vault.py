@@ -53,7 +53,10 @@ class VaultTests(MeshTestCase):
         self.assertEventually(has_new_certificate, True)
 
     def test_switches(self) -> None:
-        """No request fails, also while only one side has its new certificate."""
+        """
+        No request between two sidecars fails while the CA changes to Vault and back to the built-in one, even while
+        only one sidecar has its new certificate. Afterwards, the datacenter's CA is gone from Vault.
+        """
         vault, prefix = dev_vault(), unique("mesh")
         set_up = examples("vault.md", "Set up").replace("mesh-", f"{prefix}-")
         (leaving,) = examples("vault.md", "Leave Vault, or change the root").replace("mesh-", f"{prefix}-").files()

@@ -13,7 +13,10 @@ class ImportedTests(EndpointTestCase):
     """The service C{db} of the peer C{east}."""
 
     def test_query(self):
-        """A prepared query for the mesh filters its instances as other reads of them do."""
+        """
+        A prepared query for a peer's service returns its instance to a token that may write some service, but not to a
+        token that may read only the local service and node with the same names.
+        """
         service = NodeService(id="db", service="db", port=1, peer_name="east", connect=ServiceConnect(native=True))
         self.served.write(Command.REGISTER, RegisterRequest(node="n", address="a", peer_name="east", service=service))
         query = PreparedQuery(service=ServiceQuery(service="db", peer="east", connect=True))

@@ -117,7 +117,7 @@ class SimpleTests(_MethodTestCase):
     """Methods that begin with their check."""
 
     def test_always(self):
-        """Each method names its permission."""
+        """Each method in C{ALWAYS} refuses a token without permissions, and its error names the missing permission."""
         self.server.own_name = "a"
         for permission, methods in ALWAYS.items():
             for method in methods.split():
@@ -125,7 +125,10 @@ class SimpleTests(_MethodTestCase):
         self.assertLacks("acl:write", "Operator.ConfirmSource", "operator:write")
 
     def test_named(self):
-        """Each method names its permission, for the name in the request."""
+        """
+        Each method in C{NAMED} refuses a token without permissions, and its error names the missing permission with the
+        name from the request.
+        """
         for (permission, field), methods in NAMED.items():
             for method in methods.split():
                 self.assertLacks(permission, method, **{field: "x"})
@@ -134,18 +137,21 @@ class SimpleTests(_MethodTestCase):
         )
 
     def test_keyring(self):
-        """Only listing the keys is a read."""
+        """
+        Listing gossip keys needs C{keyring:read}, changing the key in use needs C{keyring:write}, and an unknown
+        operation is refused.
+        """
         self.assertLacks("keyring:read", "Internal.KeyringOperation", operation="list")
         self.assertLacks("keyring:write", "Internal.KeyringOperation", operation="use")
         self.assertRefused("Invalid keyring operation", self.call, "Internal.KeyringOperation", operation="other")
 
     def test_metrics(self):
-        """Metrics name all nodes and services."""
+        """C{UI.MayReadMetrics} needs the permissions to read all nodes and all services."""
         self.needs("node_prefix:read: service_prefix:read:", "UI.MayReadMetrics")
         self.call("UI.MayReadMetrics")
 
     def test_requests(self):
-        """A permitted request is still refused if it is not valid."""
+        """Even with all permissions, a negative C{limit} and a snapshot restore with C{allow_stale} are refused."""
         self.server.agent = Mock()
         for method in ("Health.Changes", "Health.NotRun", "Health.Failing", "Operator.ServerTimeline"):
             self.assertRefused("limit: expected", self.call, method, limit=-1)
@@ -158,7 +164,10 @@ class SecuredTests(_MethodTestCase):
     """The methods of secured clusters."""
 
     def test_notSecured(self):
-        """The methods for the authority and gossip keys need a secured cluster, and a known operation."""
+        """
+        The methods for the cluster's authority and for rotating gossip keys are refused unless the cluster was started
+        with C{-secure}. C{ChangeGossipKeys} accepts the operation C{use}, but not C{list}.
+        """
         methods = ("Operator.AuthorityStatus", "Operator.RotateGossipKeys")
         for method in methods:
             self.assertRefused("started with -secure", self.call, method)
@@ -171,7 +180,10 @@ class SecuredTests(_MethodTestCase):
         self.assertRefused("Invalid keyring operation", self.call, "Operator.ChangeGossipKeys", operation="list")
 
     def test_toPrimary(self):
-        """A secured secondary sends its own requests about datacenters to the primary. It cannot forget that one."""
+        """
+        In a secured secondary datacenter, requests to invite or forget a datacenter go to the primary, unless they are
+        addressed elsewhere. An invitation for a server stays local, and forgetting the primary is refused.
+        """
         invite, forget = METHODS["Invitation.Create"], METHODS["Operator.ForgetDatacenter"]
         for secure, primary, addressed, expected in (
             (object(), "dc0", "", "dc0"),
@@ -188,7 +200,10 @@ class SecuredTests(_MethodTestCase):
         self.assertRefused("is the primary datacenter", forget.redirect, forget.request(name="dc0"), self.server)
 
     def test_routes(self):
-        """A route needs its name, and C{distrust} has no other value than true."""
+        """
+        The HTTP routes that delete an agent, a datacenter or an invitation refuse a missing name, and the authority's
+        rotation refuses C{distrust=false}. Valid requests get as far as the check for a secured cluster.
+        """
         api = Controlled()
         for method, target, cause in (
             ("DELETE", "operator/agent/", "Missing node name"),
@@ -206,7 +221,10 @@ class CertificateTests(_MethodTestCase):
     """The mesh's authority."""
 
     def test_identities(self):
-        """Each kind of identity needs its own permission."""
+        """
+        C{ConnectCA.Sign} needs C{service:write} for a service's certificate, C{node:write} for an agent's,
+        C{mesh:write} for a gateway's, and C{acl:write} for any other.
+        """
         for id, permission in (
             (ServiceID("host", "dc1", "s"), "service:write:s"),
             (AgentID("host", "dc1", "n"), "node:write:n"),
@@ -217,7 +235,10 @@ class CertificateTests(_MethodTestCase):
             self.needs(permission, "ConnectCA.Sign")
 
     def test_refused(self):
-        """Only the primary signs an intermediate, and agents are signed only where that is enabled."""
+        """
+        Signing is refused for a request without a subject, for an agent while C{auto_encrypt} is off or the datacenter
+        is another one, and for an intermediate CA outside the primary datacenter.
+        """
         self.assertRefused("URI must be either", self.call, "ConnectCA.Leaf")
         self.assertRefused("must be enabled", self.call, "AutoEncrypt.Sign", datacenter="dc1")
         self.server.agent, self.server.ask = Mock(), lambda *call: ReadResponse(1, None)
@@ -227,7 +248,10 @@ class CertificateTests(_MethodTestCase):
         self.assertRefused("primary", self.call, "ConnectCA.SignIntermediate")
 
     def test_notInitialized(self):
-        """Roots and configuration are shown only when both exist, and the configuration while it does not change."""
+        """
+        Reading the CA's roots or configuration is refused until both are stored. Reading the configuration is also
+        refused while the CA is being reconfigured.
+        """
         tables, self.server.authority = self.store.tables, SimpleNamespace(is_configuring=False)
         roots = {"a": CARoot(id="a"), "b": CARoot(id="b", active=True)}
         tables.ca_roots.rows.update(roots)
@@ -251,7 +275,10 @@ class CatalogTests(_MethodTestCase):
         self.register(service=SERVICE, check=CHECK, node_meta={"k": "v"})
 
     def test_register(self):
-        """A registration needs what it changes. The error names the service first."""
+        """
+        C{Catalog.Register} needs write permission for each node and service that it changes, and C{mesh:write} to add
+        Envoy's own JSON but not to keep it. If both the node and the service are denied, the error names the service.
+        """
         same = {"node": "n", "address": "a", "node_meta": {"k": "v"}}
         self.needs(
             "service:write:s service:write:new", "Catalog.Register", service=replace(SERVICE, service="new"), **same
@@ -264,13 +291,16 @@ class CatalogTests(_MethodTestCase):
         self.needs("service:write:s", "Catalog.Register", service=CUSTOMIZED, **same)
 
     def test_deregister(self):
-        """A deregistration needs the owner of its row."""
+        """Deregistering a service instance, or a check of that instance, needs write permission for the service."""
         self.register(check=replace(CHECK, check_id="of s", service_id="id"))
         self.needs("service:write:s", "Catalog.Deregister", node="n", service_id="id")
         self.needs("service:write:s", "Catalog.Deregister", node="n", check_id="of s")
 
     def test_transactions(self):
-        """Each operation needs what the same write needs alone."""
+        """
+        Each transaction operation on a node, service, check, session or key needs exactly the permissions listed with
+        it.
+        """
         self.register("old", id=an_id(1))
         session = Session(id=an_id(2), node="n")
         self.served.write(Command.SESSION, SessionRequest(op="create", session=session))
@@ -302,7 +332,10 @@ class CatalogTests(_MethodTestCase):
             self.assertNeeds(permissions, partial(apply, one))
 
     def test_sessions(self):
-        """A session needs its node."""
+        """
+        Creating a session needs C{session:write} for its node, and an unknown operation is refused. Reading a session
+        that does not exist returns an empty list, even without permissions.
+        """
         self.needs("session:write:n", "Session.Apply", op="create", session=Session(node="n"))
         self.assertRefused(
             "Invalid session operation", self.call, "Session.Apply", op="other", session=Session(node="n")
@@ -335,7 +368,11 @@ class CatalogTests(_MethodTestCase):
         self.assertIsNone(self.call("UI.Node", permitted(), node="absent"))
 
     def test_proxies(self):
-        """The proxies of a service need that service, also if they are readable themselves."""
+        """
+        A token that may read a proxy but not the service behind it does not get the proxy by that service's name: the
+        catalog's list is empty and the health read is denied. Plain reads of the service are empty and marked as
+        filtered.
+        """
         self.register(service=replace(PROXY, id="p", service="p"))
         own, fields = permitted("node:read:n service:read:p"), {"service_name": "s", "connect": True}
         self.assertEqual(self.call("Catalog.ServiceNodes", own, **fields), [])
@@ -346,7 +383,10 @@ class CatalogTests(_MethodTestCase):
             own.filtered = False
 
     def test_filters(self):
-        """A filter applies for every token. That rows are hidden is reported although the filter leaves them out."""
+        """
+        A response says that ACLs have hidden rows even if its filter expression would have left them out. Filter
+        expressions also apply for a token with all permissions.
+        """
         options = replace(METHODS["UI.Services"].request().options, filter='Meta.k == "other"')
         token = permitted()
         self.assertEqual((self.call("Catalog.ListNodes", token, options=options), token.filtered), ([], True))
@@ -364,7 +404,7 @@ class KeyTests(_MethodTestCase):
             self.served.write(Command.KVS, KVSRequest(op="set", dir_ent=DirEntry(key=key)))
 
     def test_lists(self):
-        """With C{enable_key_list_policy}, each way to list keys needs that permission."""
+        """With C{enable_key_list_policy}, each method that lists keys refuses a token that has only C{key:read}."""
         token = permitted("key_prefix:read:")
         token.key_lists = True
         for method in ("KVS.List", "KVS.ListKeys", "KVS.Page", "KVS.Events"):
@@ -372,7 +412,10 @@ class KeyTests(_MethodTestCase):
         self.assertRefused("'key:list'", self.call, "KVS.Folder", token, limit=1)
 
     def test_listsInTransactions(self):
-        """With C{enable_key_list_policy}, C{get-tree} needs that permission too, and C{get} does not."""
+        """
+        With C{enable_key_list_policy}, a transaction's C{get-tree} needs C{key:list}, while C{get} needs only
+        C{key:read}.
+        """
         for verb, permission, keys in (("get-tree", "read", []), ("get-tree", "list", [b"a"]), ("get", "read", [b"a"])):
             token = permitted(f"key_prefix:{permission}:")
             token.key_lists = True
@@ -382,7 +425,10 @@ class KeyTests(_MethodTestCase):
             self.assertEqual("key:list" in repr(response.errors), not keys)
 
     def test_listRevoked(self):
-        """A request that waits for events needs that permission again when they come."""
+        """
+        A waiting C{KVS.Events} request is refused when the next event comes, if C{key:list} has become necessary
+        meanwhile and its token lacks it.
+        """
         token = permitted("key_prefix:read:")
         self.server.token_resolver = SimpleNamespace(authorizer=lambda secret: token)
         method = METHODS["KVS.Events"]
@@ -393,14 +439,17 @@ class KeyTests(_MethodTestCase):
         self.assertRefused("'key:list'", lambda: waiting)
 
     def test_filtered(self):
-        """A folder says that keys are hidden only if there are such."""
+        """C{KVS.Folder} marks its response as filtered by ACLs only if the token may not read one of the keys."""
         for permissions, is_filtered in (("key:read:a", True), ("key:read:a key:read:b", False)):
             token = permitted(permissions)
             self.call("KVS.Folder", token, limit=9)
             self.assertEqual(token.filtered, is_filtered)
 
     def test_expiry(self):
-        """A key gets a time of expiry only while all servers know that."""
+        """
+        Writing a key with an expiry time is refused while a server is too old for that. Keeping another key's expiry
+        needs read permission for that key, and is refused with an old server only if that key expires.
+        """
         write = KVSRequest(op="cas", dir_ent=DirEntry(key=b"c"))
         self.leader.expiry = SimpleNamespace(other_servers=lambda: ["old"], after_renewals=lambda source: 0)
         self.assertRaises(NotYetUpgraded, self.call, "KVS.ApplyExpiring", write=write, ttl=1)
@@ -409,13 +458,16 @@ class KeyTests(_MethodTestCase):
         self.assertRaises(NotYetUpgraded, self.call, "KVS.ApplyKeepingExpiry", write=write, source=b"a")
 
     def test_verbs(self):
-        """Deleting a tree needs all its keys, and a check for absence needs more than reading."""
+        """
+        C{delete-tree} is refused to a token that may write only the key with that exact name, and C{check-not-exists}
+        is refused to a token that may only read the key.
+        """
         self.assertLacks("key:write:a", "KVS.Apply", "key:write:a", op="delete-tree", dir_ent=DirEntry(key=b"a"))
         op = TxnOp(kv=TxnKVOp(verb="check-not-exists", dir_ent=DirEntry(key=b"a")))
         self.assertIn("'key:write'", self.call("Txn.Read", permitted("key:read:a"), ops=(op,))[0].errors[0].what)
 
     def test_deletions(self):
-        """The deleted keys of a folder are only those with its prefix."""
+        """C{KVS.History} with C{deletions} lists only the deleted keys that have the requested prefix."""
         for key in (b"a", b"b"):
             self.served.write(Command.KVS, KVSRequest(op="delete", dir_ent=DirEntry(key=key)))
         self.assertEqual(repr(self.call("KVS.History", key=b"a", deletions=True)).count("delete"), 1)
@@ -442,13 +494,17 @@ class QueryTests(_MethodTestCase):
             self.served.write(Command.PREPARED_QUERY, PreparedQueryRequest(op="create", query=query))
 
     def test_write(self):
-        """A change needs the old and the new name."""
+        """Renaming a prepared query needs C{query:write} for both the old and the new name."""
         self.needs(
             "query:write:q query:write:new", "PreparedQuery.Apply", op="update", query=replace(self.named, name="new")
         )
 
     def test_read(self):
-        """A query without a name needs only its ID, but is listed and explained only with C{acl:write}, like tokens."""
+        """
+        Anybody who knows its ID can read a prepared query without a name, while a named query or a template needs
+        C{query:read}. Listing or explaining a nameless query is denied to a mere reader, and a query's token is shown
+        only with C{acl:write}.
+        """
         for permissions, query, token in (
             ("", self.plain, "<hidden>"),
             ("query:read:q", self.named, "<hidden>"),
@@ -468,7 +524,10 @@ class QueryTests(_MethodTestCase):
         self.assertEqual(self.call("PreparedQuery.Get", reader, query_id=self.plain.id)[0].token, "")
 
     def test_failover(self):
-        """A target runs here only if it is this datacenter, and the query has skipped that at first."""
+        """
+        A prepared query's failover target is run locally only if it names this datacenter and the query has
+        C{skip_local_datacenter}. Otherwise the target's datacenter is called.
+        """
         self.patch(query_execution, "_execute_here", lambda *arguments: "here")
         self.patch(query_execution, "_call_datacenter", AsyncMock(return_value="called"))
         own = self.server.status.datacenter
@@ -488,13 +547,15 @@ class EntryTests(_MethodTestCase):
     ENTRY = ServiceConfigEntry(kind="service-defaults", name="s")
 
     def test_spelling(self):
-        """A write and a deletion need the stored spelling of the name too."""
+        """Writing or deleting the config entry C{s} while C{S} is stored needs write permission for both spellings."""
         self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=replace(self.ENTRY, name="S")))
         for method in ("ConfigEntry.Apply", "ConfigEntry.Delete"):
             self.needs("service:write:s service:write:S", method, entry=self.ENTRY)
 
     def test_otherServices(self):
-        """An entry needs to read the services that it names."""
+        """
+        Writing or deleting a resolver that redirects to another service also needs read permission for that service.
+        """
         redirect = entry_of("service-resolver", Redirect={"Service": "other"})
         for method in ("ConfigEntry.Apply", "ConfigEntry.Delete"):
             self.needs("service:write:s service:read:other", method, entry=redirect)
@@ -505,7 +566,10 @@ class EntryTests(_MethodTestCase):
         self.needs("service:write:s mesh:write", "ConfigEntry.Apply", entry=entry)
 
     def test_limits(self):
-        """An entry needs room, and servers that know its fields."""
+        """
+        A config entry is refused when its kind has reached the maximum number of entries, or when it has a field that
+        some server is too old to know.
+        """
         self.patch(config_entries, "ADDRESS_ENTRIES_MAX", 0)
         entry = config_entries.RateLimitIPConfigEntry(name="a", mode="enforcing")
         self.assertRefused("there can be at most", self.call, "ConfigEntry.Apply", entry=entry)
@@ -514,7 +578,10 @@ class EntryTests(_MethodTestCase):
         self.assertRaises(NotYetUpgraded, self.call, "ConfigEntry.Apply", entry=entry)
 
     def test_read(self):
-        """Anybody reads the defaults of proxies, and a writer of any service also the providers of JWTs."""
+        """
+        Reading C{service-defaults} needs C{service:read} for that name, and C{proxy-defaults} needs no permission. A
+        C{jwt-provider} is readable with write permission for any service, and refused without permissions.
+        """
         self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=self.ENTRY))
         self.needs("service:read:s", "ConfigEntry.Get", kind="service-defaults", name="s")
         self.assertEqual(len(self.call("ConfigEntry.List", permitted("service:read:s"), kind="service-defaults")), 1)
@@ -525,7 +592,10 @@ class EntryTests(_MethodTestCase):
         self.assertLacks("service:read:s", "ConfigEntry.Get", "service:write:other", kind="service-defaults", name="s")
 
     def test_readerOfAllNames(self):
-        """A token that reads all names of each type lists only the entries and intentions that it may read."""
+        """
+        A token that may read all names of each resource type still does not list the config entries and intentions for
+        which it lacks, or is denied, a further permission.
+        """
         self.served.write(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=INTENTIONS_IN_ENTRIES))
         for entry in (
             entry_of("inline-certificate", PrivateKey="secret"),
@@ -562,7 +632,10 @@ class IntentionTests(_MethodTestCase):
         self.served.write(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=INTENTIONS_IN_ENTRIES))
 
     def test_write(self):
-        """Each operation needs the destination, also if the request has only an ID."""
+        """
+        Creating, updating and deleting an intention each need C{intention:write} for its destination, even if the
+        request has only the intention's ID.
+        """
         command = self.needs("intention:write:b", "Intention.Apply", op="create", intention=self.INTENTION)
         self.served.write(Command.INTENTION, command)
         id = command.mutation.value.legacy_id
@@ -574,7 +647,10 @@ class IntentionTests(_MethodTestCase):
             self.needs("intention:write:b", "Intention.Apply", op=op, intention=intention)
 
     def test_read(self):
-        """Either end may read an intention, but a source of the same name in a peer may not."""
+        """
+        An intention is readable with permission for its source or for its destination. Permission for a local service
+        does not reveal the intention whose source is a peer's service with that name.
+        """
         sources = [{"Name": "a", "Action": "allow", "Peer": peer} for peer in ("", "p")]
         entry = entry_of("service-intentions", Name="b", Sources=sources)
         self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry.normalize()))
@@ -586,7 +662,10 @@ class IntentionTests(_MethodTestCase):
         self.assertRefused("Intention not found", self.call, "Intention.Get")
 
     def test_questions(self):
-        """A question needs the name that it asks about, if it has one, and takes no namespace."""
+        """
+        C{Intention.Match} and C{Intention.Check} need read permission for the service that they ask about, if they name
+        one. Both, and C{Intention.Get}, refuse a namespace as an Enterprise feature.
+        """
         exact = IntentionQueryExact(source_name="a", destination_name="b")
         pair = IntentionQueryCheck(source_name="a", destination_name="b", source_type="consul")
 
@@ -603,7 +682,11 @@ class IntentionTests(_MethodTestCase):
             self.assertRefused("Enterprise", self.call, "Intention.Check", check=replace(pair, **field))
 
     def test_decisions(self):
-        """Without an intention, its default policy decides, or else that of ACLs. Rules for HTTP allow no TCP."""
+        """
+        A connection is authorized by its matching intention, or else by the default intention policy, or else by the
+        default policy of ACLs. An intention with HTTP permissions authorizes no connection. Asking needs
+        C{service:write} for the target.
+        """
         pair = IntentionQueryCheck(source_name="a", destination_name="b", source_type="consul")
         fields = {"target": "b", "client_cert_uri": "spiffe://a.consul/ns/default/dc/dc1/svc/a"}
         self.assertLacks("service:write:b", "Agent.ConnectAuthorize", **fields)
@@ -624,7 +707,10 @@ class IntentionTests(_MethodTestCase):
                 self.assertEqual(self.call("Intention.Check", token, check=pair).allowed, allowed)
 
     def test_changedDuringValidation(self):
-        """The permission is checked again after the rules for HTTP were validated in steps."""
+        """
+        An intention for C{b} is denied if an entry for C{B}, which the token may not write, is stored while the
+        intention's HTTP permissions are being validated.
+        """
 
         def validate(permissions):
             yield
@@ -638,7 +724,9 @@ class IntentionTests(_MethodTestCase):
         self.assertRaises(PermissionDenied, self.call, "Intention.Apply", token, op="upsert", intention=intention)
 
     def test_topology(self):
-        """The neighbours of a service follow the default policy of intentions, and need their own permissions."""
+        """
+        A service's topology shows upstreams only if intentions allow by default and the token may read those upstreams.
+        """
         for name in "ab":
             proxy = ConnectProxyConfig(destination_service_name=name, mode="transparent")
             self.register(name, service=NodeService(id=name, service=name))
@@ -665,14 +753,17 @@ class AgentTests(_MethodTestCase):
         self.server.agent.events.recent.return_value = [UserEvent(id=an_id(1), name=name) for name in "ab"]
 
     def test_filtered(self):
-        """Each list has the rows that may be read."""
+        """An agent's lists of members, checks and events contain only the rows that the token may read."""
         token = permitted("node:read:a event:read:a")
         self.assertEqual([member["Name"] for member in self.call("Agent.Members", token).value], ["a"])
         self.assertEqual(list(self.call("Agent.Checks", token).value), ["a"])
         self.assertEqual([event.name for event in self.call("Event.List", token)], ["a"])
 
     def test_fire(self):
-        """An agent sends an event itself only without ACLs, and if no server was reached. A refusal has no details."""
+        """
+        C{Event.Fire} passes on the server's error instead of sending the event itself when ACLs are on or a server has
+        refused. With ACLs, a denial is reduced to "Permission denied".
+        """
         self.server.agent.events.new_id.return_value = an_id(1)
         resolver = self.server.token_resolver
         for self.server.token_resolver, error, text in (
@@ -699,7 +790,10 @@ class PeerTests(_MethodTestCase):
         self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
 
     def test_read(self):
-        """A trust bundle is for readers of all services too, and an exported service for its own readers."""
+        """
+        A peer's trust bundle can be read with write permission for one service, or with read permission for all. A
+        token that may read an exported service sees it in the list for that peer.
+        """
         self.call("Peering.TrustBundleRead", permitted("service:write:s"), name="p")
         self.needs("service_prefix:read:", "Peering.TrustBundleRead", name="p")
         self.assertEqual(

@@ -418,7 +418,10 @@ class RightsTests(SynchronousTestCase):
         return answer.value if isinstance(answer, Failure) else answer
 
     def test_nobody(self) -> None:
-        """Without permissions, a request changes nothing, and sees nothing."""
+        """
+        For a token without permissions, each method outside C{FREE} is denied or returns none of the stored names,
+        which all contain C{hush}. No method proposes a write.
+        """
         before = len(self.served.consensus.proposed)
         for method in sorted(METHODS.keys() - FREE.keys()):
             answer = self.ask(method, "nothing")
@@ -436,7 +439,10 @@ class RightsTests(SynchronousTestCase):
         self.assertEqual(len(self.served.consensus.proposed), before)
 
     def test_somebody(self) -> None:
-        """With permissions, the same requests return data."""
+        """
+        With all permissions, each read outside C{FREE} and C{_WITHOUT_WORDS} returns stored names, so its empty result
+        for a token without permissions is due to ACLs.
+        """
         for method, endpoint in sorted(METHODS.items()):
             if method in FREE or isinstance(endpoint, Write) or method.startswith(_WITHOUT_WORDS):
                 continue
@@ -446,12 +452,12 @@ class RightsTests(SynchronousTestCase):
             self.assertIn("hush", text_of(answer), hint)
 
     def test_unknown(self) -> None:
-        """An unknown token has no permissions at all."""
+        """Each method outside C{FREE} raises C{PermissionDenied} for a token that does not exist."""
         for method in sorted(METHODS.keys() - FREE.keys()):
             self.assertIsInstance(self.ask(method, "unknown"), PermissionDenied, method)
 
     def test_reasons(self) -> None:
-        """The table of methods without a check contains only existing ones."""
+        """C{FREE} and C{REQUESTS} name only methods that exist, and each method that checks no token is in C{FREE}."""
         self.assertEqual(FREE.keys() - METHODS.keys(), set())
         self.assertEqual({name for name, one in METHODS.items() if not one.checks_token} - FREE.keys(), set())
         self.assertEqual(REQUESTS.keys() - METHODS.keys(), set())

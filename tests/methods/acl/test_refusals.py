@@ -91,7 +91,10 @@ class TokenTests(_ACLTestCase):
         return self.call("ACL.TokenSet", acl_token=ACLToken(**fields), create=create).tokens[0]
 
     def test_create(self):
-        """A new token has free IDs, a valid lifetime, and valid identities."""
+        """
+        Creating a token is refused for a reserved or used ID, a negative or doubly given lifetime, and invalid
+        identities. A token with an unused ID and one expiration time is accepted.
+        """
         scoped = (ACLServiceIdentity(service_name="a", datacenters=("dc1",)),)
         for cause, fields in (
             ("are reserved", {"accessor_id": ANONYMOUS}),
@@ -136,7 +139,10 @@ class TokenTests(_ACLTestCase):
                 self.assertRefused("invalid name", self.write, accessor_id=an_id(1), **{field: (own,)})
 
     def test_names(self):
-        """A token gets a name only while all servers know names. One that it has may stay."""
+        """
+        While a server is too old to know token names, giving a token a new name is refused. A token without a name, an
+        update that keeps the name, and a named token from a login are accepted.
+        """
         self.served.token("s", 11, name="old", expiration_time=NO_TIME)
         self.has_old_servers()
         self.write()
@@ -162,14 +168,17 @@ class TokenTests(_ACLTestCase):
         self.assertEqual(self.call("ACL.TokenClone", acl_token=ACLToken(accessor_id=GLOBAL)).node_identities, nodes)
 
     def test_being_deleted(self):
-        """An update is refused only behind the deletion of the same token."""
+        """Updating a token is refused while its deletion waits to be applied, and updating another token is not."""
         self.served.token("s", 11)
         self.served.consensus.waiting = [None, ACLTokenBatchDeleteRequest(token_ids=(GLOBAL,))]
         self.write(accessor_id=an_id(1))
         self.assertRefused("Cannot find token", self.write, accessor_id=GLOBAL)
 
     def test_being_created(self):
-        """The IDs of a token are in use as soon as it is proposed."""
+        """
+        A new token is refused if its secret is the accessor ID or the secret of a token whose creation waits to be
+        applied.
+        """
         token = self.write(True, accessor_id=GLOBAL, secret_id=LOCAL)
         self.served.consensus.waiting = [None, ACLTokenBatchSetRequest(tokens=(token,))]
         self.write(True, secret_id=UNKNOWN)
@@ -177,7 +186,10 @@ class TokenTests(_ACLTestCase):
             self.assertRefused("already in use", self.write, True, secret_id=id)
 
     def test_shared(self):
-        """A global or unknown token is changed only in the primary datacenter, while the servers agree on that."""
+        """
+        A secondary datacenter forwards the cloning, deletion or logout of a global or unknown token to the primary, and
+        refuses it while two datacenters claim to be the primary. A local token is handled locally in either case.
+        """
         for method, fields_of, auth_method in (
             ("ACL.TokenClone", lambda id: {"acl_token": ACLToken(accessor_id=id)}, ""),
             ("ACL.TokenDelete", lambda id: {"token_id": id}, ""),
@@ -197,7 +209,10 @@ class TokenTests(_ACLTestCase):
             self.assertEqual(forwarded, [method] * len(shared))
 
     def test_bootstrap(self):
-        """Only the primary datacenter of a cluster that is not secured makes a first token, with a free secret."""
+        """
+        ACL bootstrapping is refused before the anonymous token exists, in a present or former secondary datacenter, in
+        a secured cluster, with a malformed or used secret, and after it has succeeded once.
+        """
         self.assertRaises(NotYetWritten, self.call, "ACL.BootstrapTokens")
         self.served.token(ANONYMOUS_SECRET, 2)
         self.served.token(LOCAL, 11)
@@ -216,7 +231,10 @@ class TokenTests(_ACLTestCase):
         self.assertRefused("reset index", self.call, "ACL.BootstrapTokens")
 
     def test_read(self):
-        """Reading by accessor needs C{acl:read}, and the secret C{acl:write}. Missing objects are left out."""
+        """
+        Reading a token by its accessor ID needs C{acl:read}, and its secret is hidden without C{acl:write}. A batch
+        read leaves out tokens that do not exist.
+        """
         fields = {"token_id": an_id(1), "token_id_type": BY_ACCESSOR}
         response = self.assertNeeds("acl:read", lambda token: self.call("ACL.TokenRead", token, **fields))
         self.assertEqual(response.token.secret_id, HIDDEN)
@@ -225,7 +243,10 @@ class TokenTests(_ACLTestCase):
             self.assertEqual([token.secret_id for token in response.tokens], secrets)
 
     def test_links(self):
-        """A token gets only its own policies and roles, as far as they exist."""
+        """
+        Expanding or resolving a token returns those of its policies and roles that exist. Resolving a policy that the
+        token lacks is denied, and an unknown token is refused.
+        """
         self.served.write(Command.ACL_ROLE_SET, ACLRoleBatchSetRequest(roles=(ACLRole(id=an_id(3), name="r"),)))
         token = ACLToken(
             accessor_id=GLOBAL,
@@ -243,7 +264,10 @@ class TokenTests(_ACLTestCase):
         self.assertRefused("ACL not found", self.call, "ACL.RoleResolve", token="other")
 
     def test_reportedUse(self):
-        """An agent reports uses for its own node. A server that has all tokens keeps only those that exist."""
+        """
+        Reporting the use of tokens needs C{node:write} for the reporting node. A server that stores all tokens ignores
+        an unknown ID, while one that only caches the primary's tokens keeps it.
+        """
         for has_cache in (False, True):
             self.server.token_uses = TokenUses(0.0)
             self.server.primary, self.server.acl.primary_tokens = "dc0", object() if has_cache else None
@@ -258,14 +282,20 @@ class RedirectTests(_ACLTestCase):
     """Which datacenter gets a request."""
 
     def test_disabled(self):
-        """Without ACLs, each way of routing refuses."""
+        """
+        With ACLs disabled, choosing the datacenter for a token's write, read or deletion, or for a login, raises
+        C{ACLDisabled}.
+        """
         self.server.token_resolver, self.server.acl.replicates_tokens = None, True
         for name in ("TokenSet", "TokenRead", "TokenDelete", "Login"):
             method = METHODS[f"ACL.{name}"]
             self.assertRaises(ACLDisabled, method.redirect, method.request(), self.server)
 
     def test_withoutTokens(self):
-        """A secondary datacenter without tokens has no local ones and no logins. Global ones are the primary's."""
+        """
+        A secondary datacenter that does not replicate tokens refuses local tokens and logins, and sends requests for
+        global tokens to the primary. Writing a global token is refused while two datacenters claim to be the primary.
+        """
         redirect = METHODS["ACL.TokenSet"].redirect
         local, shared = (ACLTokenSetRequest(acl_token=ACLToken(local=local)) for local in (True, False))
         self.assertEqual(redirect(local, self.server), local)
@@ -316,7 +346,11 @@ class ObjectTests(_ACLTestCase):
         return self.call("ACL.PolicySet", policy=ACLPolicy(**{"name": "new", **fields})).policies[0]
 
     def test_policies(self):
-        """A built-in policy can only be renamed. New rules must not have a restriction that would be ignored."""
+        """
+        A policy's write is refused for an invalid or used name, an invalid or unknown ID, a change to a built-in
+        policy's rules or datacenters, and new rules that would be ignored. Such rules may stay if they are stored
+        already.
+        """
         builtin, ignored = {"id": MANAGEMENT, "rules": BUILTIN_POLICIES[MANAGEMENT].rules}, 'other = "deny"'
         self.served.policy(2, ignored)
         for cause, fields in (
@@ -349,7 +383,10 @@ class ObjectTests(_ACLTestCase):
         self.assertEqual(ids, [UNKNOWN] * 3)
 
     def test_read(self):
-        """Objects are shown only with C{acl:read}, and lists leave out the rules."""
+        """
+        Reading and listing policies need C{acl:read}, and the list leaves out their rules. A batch read without
+        permission is empty, and a missing object is returned as C{None}.
+        """
         read = self.assertNeeds("acl:read", lambda token: self.call("ACL.PolicyRead", token, policy_id=an_id(1)))
         self.assertEqual(self.call("ACL.PolicyBatchRead", permitted(), policy_ids=(read.id,)), [])
         listed = self.assertNeeds("acl:read", lambda token: self.call("ACL.PolicyList", token))
@@ -374,7 +411,10 @@ class ObjectTests(_ACLTestCase):
         self.assertRefused("does not exist", self.call, "ACL.TemplatedPolicyPreview", name="other")
 
     def test_anyName(self):
-        """A large request needs some permission to write. Without ACLs, all is allowed."""
+        """
+        C{Agent.AuthorizeLarge} for keys needs write permission for some key, and passes without ACLs.
+        C{ACL.AuthorizeAny} tells a token with all permissions that it may write keys.
+        """
         self.assertNeeds("key:write:k", lambda token: self.call("Agent.AuthorizeLarge", token, resources=("key",)))
         self.call("Agent.AuthorizeLarge", ALLOW_ALL)
         requests = (ACLAuthorizationRequest(access="write", resource="key"),)
@@ -418,7 +458,7 @@ class LoginTests(_ACLTestCase):
         self.assertRefused("invalid bind name", self.bound, "team/a", bind_type="policy", bind_name="${v}")
 
     def test_being_deleted(self):
-        """No update of a policy, role or binding rule is proposed behind its deletion."""
+        """Updating a policy, a role or a binding rule is refused while its deletion waits to be applied."""
         role = self.call("ACL.RoleSet", role=ACLRole(name="r"))
         self.served.write(Command.ACL_ROLE_SET, role)
         for kind, field, record in (
@@ -431,7 +471,7 @@ class LoginTests(_ACLTestCase):
             self.assertRefused("cannot find", self.call, f"ACL.{kind}Set", **{field: record})
 
     def test_deleted_meanwhile(self):
-        """A rule stays deleted if its update was waiting for the auth method."""
+        """The update of a binding rule is refused if the rule is deleted while the update waits for the auth method."""
         id, empty_identity = self.bind().id, self.server.acl.methods.empty_identity
 
         def delete_first(method):
@@ -445,7 +485,10 @@ class LoginTests(_ACLTestCase):
         return self.call("ACL.Login", **{"auth": ACLLoginParams(auth_method="m", bearer_token="a"), **fields})
 
     def test_methods(self):
-        """The type of a method stays. A secondary datacenter has no global ones, and old servers get no new kinds."""
+        """
+        An auth method is refused for an invalid name, lifetime or token locality, a changed type, global tokens in a
+        secondary datacenter, and features that an old server lacks. An update without a type keeps the stored type.
+        """
         self.becomes_secondary()
         self.has_old_servers()
         self.server.acl.methods.validate_type = lambda name: succeed(None)
@@ -463,7 +506,10 @@ class LoginTests(_ACLTestCase):
         self.assertEqual(self.write_method(type="").type, "word")
 
     def test_rules(self):
-        """A rule keeps its method, and binds something that can be valid."""
+        """
+        A binding rule is refused for an invalid or unknown ID, a changed auth method, an invalid selector, and
+        variables or a template name that do not fit. An update without an auth method keeps the stored one.
+        """
         id, template = self.bind().id, {"bind_type": "templated-policy", "bind_name": "builtin/service"}
         variables = ACLTemplatedPolicyVariables(name="a")
         for cause, fields in (
@@ -479,13 +525,16 @@ class LoginTests(_ACLTestCase):
         self.assertEqual(self.bind(id=id, auth_method="", bind_vars=variables, **template).auth_method, "m")
 
     def test_requests(self):
-        """A login has credentials and no token. A logout has a token."""
+        """A login is refused without credentials or with an ACL token, and a logout is refused without a token."""
         self.assertRefused("Missing auth", self.log_in, auth=None)
         self.assertRefused("do not provide a token", self.log_in, token="boss")
         self.assertRefused("no valid token ID", self.call, "ACL.Logout")
 
     def test_changedMeanwhile(self):
-        """A login fails if its method was made anew, or if its policy was deleted, while it waited."""
+        """
+        A login fails if its auth method was created anew while it waited, if its token would have no policy or
+        identity, or if the token's auth method does not exist.
+        """
         self.bind()
         earlier = replace(login.find_method(self.server, "m"), create_index=1)
         self.assertRefused("ACL not found", login.token_for, self.server, earlier, account("a"), "", None)
@@ -499,7 +548,10 @@ class LoginTests(_ACLTestCase):
         )
 
     def test_globalTokens(self):
-        """A login gives a global token only in the primary datacenter, while the servers agree on that."""
+        """
+        A login that would create a global token is refused while two datacenters claim to be the primary, and in a
+        secondary datacenter.
+        """
         self.bind()
         self.write_method(token_locality="global")
         self.server.check_shared_write = Mock(side_effect=Unavailable("two primaries"))
@@ -508,7 +560,10 @@ class LoginTests(_ACLTestCase):
         self.assertRefused("only be used in the primary", self.log_in)
 
     def test_usedStates(self):
-        """The leader marks the state of an OIDC login once, and keeps the mark while the state could be valid."""
+        """
+        Marking an OIDC login's state as used is refused the second time, even after another state was marked. A server
+        that is no longer the leader marks none.
+        """
         first, second, third = (SimpleNamespace(id=id, expires=self.leader.wall() // 10**9) for id in "abc")
         for one in (first, second):
             self.outcome(oidc_metadata.mark_as_used(self.server, one))
@@ -541,10 +596,15 @@ class ReturningTokenTests(_ACLTestCase):
         return self.call("ACL.TokenDelete", token_id=LOCAL).endswith(MAY_RETURN)
 
     def test_primary(self):
-        """The reply says only of that token that it may return."""
+        """
+        The reply to a token's deletion warns that the token may return only if its secret is C{initial_management}.
+        """
         self.assertEqual([self.may_return(secret) for secret in ("initial", "other")], [True, False])
 
     def test_secondary(self):
-        """A secondary datacenter never creates it again."""
+        """
+        In a secondary datacenter, the reply to deleting the C{initial_management} token does not warn that it may
+        return.
+        """
         self.becomes_secondary()
         self.assertFalse(self.may_return("initial"))

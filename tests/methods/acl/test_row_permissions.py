@@ -45,7 +45,10 @@ class ReadTests(EndpointTestCase):
     """The filters of responses."""
 
     def test_rows(self):
-        """A row is visible with these permissions, and not without any one of them."""
+        """
+        Each kind of row is visible with the permissions listed beside it, and hidden if any one of them is missing,
+        both alone and in a list.
+        """
         name = GatewayService().gateway
         link = GatewayService(gateway=replace(name, name="g"), service=replace(name, name="s"))
         node, service, both = "node:read:n", "service:read:s", "node:read:n service:read:s"
@@ -95,7 +98,7 @@ class ReadTests(EndpointTestCase):
         self.assertFalse(filters.behind_gateway(ALLOW_ALL, ServiceInfo()))
 
     def test_members(self):
-        """A member needs its node."""
+        """C{Operator.Members} returns only the members whose node the token may read."""
         members = [{"Name": name, "Addr": "", "Port": 1, "Status": 1, "Tags": {}} for name in "ab"]
         self.server = SimpleNamespace(
             slices=self.server.slices, introspection=SimpleNamespace(members=lambda wan: members)
@@ -104,7 +107,10 @@ class ReadTests(EndpointTestCase):
         self.assertEqual([member.name for member in readable], ["b"])
 
     def test_results(self):
-        """The results of a transaction are filtered also if they are not copied, as long ones are not."""
+        """
+        A transaction's results contain only the keys that the token may read, whether they are given as a tuple or a
+        list.
+        """
         results = [TxnResult(kv=DirEntry(key=key)) for key in (b"a", b"b")]
         for kind in (tuple, list):
             steps = txn._readable_response(TxnResponse(results=kind(results)), permitted("key:read:b"))
@@ -145,7 +151,10 @@ class WriteTests(EndpointTestCase):
         self.assertNeeds(" ".join(word.replace(":", ":write:").rstrip(":") for word in permissions.split()), require)
 
     def test_nodes(self):
-        """A node has each spelling of its name, and replaces the nodes with its ID."""
+        """
+        Writing a node needs permission for each stored or pending spelling of its name, and for each node with its ID.
+        Creating a session on the node needs each spelling too.
+        """
         self.register("Ab")
         self.register("old", id=an_id(1))
         self.propose(RegisterRequest(node="aB", address="other"))
@@ -159,7 +168,10 @@ class WriteTests(EndpointTestCase):
             )
 
     def test_services(self):
-        """A service replaces the one with its ID. A proxy also needs its destination."""
+        """
+        Writing a service needs permission for its name and for the stored and pending services with its ID. A proxy
+        also needs permission for its destination.
+        """
         self.needs("service:s", "service", "n", replace(PROXY, kind=""))
         self.needs("service:s service:d", "service", "n", PROXY)
         self.register(service=replace(SERVICE, service="old"))
@@ -179,7 +191,10 @@ class WriteTests(EndpointTestCase):
         self.needs("service:s service:new mesh:", "service", "n", replace(gateway, service="new"))
 
     def test_checks(self):
-        """A check belongs to the service with its service ID, or else to its node. It replaces the one with its ID."""
+        """
+        Writing a check needs permission for its service, or for its node if it has no service ID, and also for the
+        owners of the stored and pending checks with its ID.
+        """
         self.needs("node:n", "check", CHECK)
         self.needs("node:n service:s", "check", replace(CHECK, service_name="s"))
         self.needs("service:s", "check", SERVICE_CHECK)
@@ -189,7 +204,10 @@ class WriteTests(EndpointTestCase):
         self.needs("service:old service:next", "stored_check", "n", "c")
 
     def test_checkOfNewService(self):
-        """The name in a check does not count if the same request writes its service."""
+        """
+        A check without a service name is denied to a token for the service C{s}, until the same request has written
+        C{s} under the check's service ID.
+        """
         permissions = WritePermissions(self.store, self.pending, permitted("service:write:s"))
         check = replace(SERVICE_CHECK, service_name="")
         self.assertRaises(PermissionDenied, permissions.require_check, check)
@@ -205,7 +223,10 @@ class WriteTests(EndpointTestCase):
         self.needs("service:ab service:Ab service:aB", "config_entry", ServiceConfigEntry, "ab")
 
     def test_queries(self):
-        """A query needs its name, unless it has none and is no template."""
+        """
+        Writing a prepared query needs permission for its name and for the name that a pending update gives it. A query
+        without a name needs no permission, unless it is or is becoming a template.
+        """
         query = PreparedQuery(id=an_id(1))
         template = replace(query, template=replace(query.template, type="name_prefix_match"))
         for pending in (PreparedQueryRequest(op="update", query=query), PreparedQueryRequest(op="update")):
@@ -219,7 +240,10 @@ class WriteTests(EndpointTestCase):
         self.assertRaises(PermissionDenied, self.needs, "", "stored_query", replace(query, id=an_id(2)))
 
     def test_changedNodes(self):
-        """A registration changes a node unless it has the stored values, and no pending write changes them."""
+        """
+        A registration counts as changing its node if the node is new, if a pending write changes or deletes it, or if
+        its address differs and the update of the node is not skipped.
+        """
         self.register()
         node = self.store.tables.nodes.rows["n"]
         moved = replace(node, address="b")

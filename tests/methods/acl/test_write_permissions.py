@@ -296,7 +296,10 @@ class RandomWriteTests(SynchronousTestCase):
 
     @slow
     def test_permissions(self) -> None:
-        """No row changes without permission, and the samples of every method change some."""
+        """
+        Random requests with random tokens change no row without write permission for it. Each sampled method, except
+        those in C{UNCHANGING}, changes some row during the search.
+        """
         effective: Counter[str] = Counter()
         for seed in seeds("write-permissions", 9):
             datacenter = search(self, seed, 1500)
@@ -307,7 +310,7 @@ class RandomWriteTests(SynchronousTestCase):
 
     @planted_error
     def test_findsFaults(self) -> None:
-        """The search notices if any part of the rule is left out."""
+        """The random search finds a write without permission when any one of seven permission checks is disabled."""
         faults: list[tuple[type, str, Any]] = [
             (WritePermissions, "_node_names", lambda self, name: [name]),
             (PendingWrites, "names_with_id", lambda *_: []),
@@ -340,20 +343,26 @@ class TransactionTests(SynchronousTestCase):
         return [error["OpIndex"] for error in errors]
 
     def test_otherName(self) -> None:
-        """A service is not deleted under another name, not even that of the servers."""
+        """
+        A transaction cannot delete the instance of C{db} by giving its ID with another service name, whether that is
+        the token's own service or C{consul}.
+        """
         for name, secret in (("consul", ""), ("web", self.web)):
             delete = {"Service": {"Verb": "delete", "Node": "n1", "Service": {"ID": "DB", "Service": name}}}
             self.assertEqual(self.denied(delete, secret=secret), [0])
 
     def test_checkOfNewService(self) -> None:
-        """A check belongs to the service that an earlier operation registers. Its own service name does not count."""
+        """
+        A transaction may add a check to the service that it has just registered. A check for the instance of C{db} is
+        denied, although it claims the service name C{web}.
+        """
         service = {"Service": {"Verb": "set", "Node": "n1", "Service": {"Service": "web"}}}
         for id, name, denied in (("web", "", []), ("db", "web", [1])):
             check = {"Node": "n1", "CheckID": id, "ServiceID": id, "ServiceName": name}
             self.assertEqual(self.denied(service, {"Check": {"Verb": "set", "Check": check}}, secret=self.web), denied)
 
     def test_unknownPeer(self) -> None:
-        """Reading with the name of a peer leaves nothing behind."""
+        """A transaction that reads a node of an unknown peer fails with 409, and creates no tables for that peer."""
         get = {"Node": {"Verb": "get", "Node": {"Node": "n1", "PeerName": "unknown"}}}
         self.assertEqual(self.datacenter.cluster[AGENT].ask("PUT", "/v1/txn", [get]).status, 409)
         self.assertEqual(self.datacenter.server.store.tables.imported, {})
@@ -375,7 +384,10 @@ class PendingWriteTests(SynchronousTestCase):
         return self.datacenter.send("Catalog.Register", request, secret)
 
     def test_sameID(self) -> None:
-        """The ID of a pending service is protected, also if its client has disconnected. Other IDs do not wait."""
+        """
+        A token for C{web} cannot take the ID of a C{db} instance whose registration is pending, even after that request
+        was cancelled. Registering another ID succeeds.
+        """
         first = self.register("db", "a", ROOT)
         first.cancel()
         self.failureResultOf(first)
@@ -384,7 +396,9 @@ class PendingWriteTests(SynchronousTestCase):
         self.assertEqual(self.datacenter.server.store.catalog.service("n1", "a").service, "db")
 
     def test_forgotten(self) -> None:
-        """An applied write no longer counts."""
+        """
+        A token for C{web} may use the ID of a C{db} instance once that has been registered and deregistered again.
+        """
         self.datacenter.cluster.result(self.register("db", "a", ROOT))
         self.datacenter.put("catalog/deregister", {"Node": "n1", "ServiceID": "a"})
         self.datacenter.cluster.result(self.register("web", "a", self.web))

@@ -32,7 +32,10 @@ class FiringTests(SynchronousTestCase):
         self.pool = Gossiping("abc")
 
     def test_everybodyHears(self) -> None:
-        """An event that is fired at one is held by all, the one included, with its payload and its time."""
+        """
+        An event that one server fires is held by all three, including the sender, with its ID, its payload and a
+        Lamport time.
+        """
         fired = self.pool["a"].call("Event.Fire", fire("deploy", b"v1"))
         self.assertEqual(
             (fired.name, fired.payload, fired.version, fired.l_time, len(fired.id)), ("deploy", b"v1", 1, 0, 36)
@@ -83,12 +86,15 @@ class FiringTests(SynchronousTestCase):
         self.assertEqual(self.pool["a"].names(), [])
 
     def test_elsewhere(self) -> None:
-        """An event for another datacenter is forwarded. An unknown datacenter is an error."""
+        """Firing an event for an unknown datacenter raises C{NoPathToDatacenter}."""
         request = FireRequest(to="mars", event=UserEvent(name="x"))
         self.assertRaises(NoPathToDatacenter, self.pool["a"].call, "Event.Fire", request)
 
     def test_noServers(self) -> None:
-        """While there is no server, an agent without access control spreads an event itself, in its datacenter."""
+        """
+        While no server is known, an agent without ACLs spreads an event itself. An event for another datacenter, or
+        with ACLs enabled, fails with C{NoKnownServers}.
+        """
         server = self.pool["a"].context
 
         def ask(method: str, request: Any, context: Any) -> Any:
@@ -155,7 +161,10 @@ class ListingTests(SynchronousTestCase):
         self.assertEqual(self.list(name="none").index, 1)
 
     def test_waiting(self) -> None:
-        """Only a request with the current index blocks, until there is a new one."""
+        """
+        A request for the event list waits only if it has the current index. A new event ends the wait, unless the
+        request asks for another name: that request waits until its time is up.
+        """
         first = event_index(self.fire("first").id)
         self.assertEqual(self.list(index=first + 1).index, first)
         waiting = self.list(index=first, wait=10)
@@ -167,7 +176,7 @@ class ListingTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(other).index, first)
 
     def test_longest(self) -> None:
-        """The maximum wait time is ten minutes."""
+        """A request for the event list waits ten minutes if its wait time is zero, negative or longer than that."""
         for wait in (0.0, 3600.0, -1.0):
             waiting = self.list(index=1, wait=wait)
             self.pool.clock.advance(599)
@@ -176,7 +185,10 @@ class ListingTests(SynchronousTestCase):
             self.assertEqual(self.successResultOf(waiting).value, [])
 
     def test_ends(self) -> None:
-        """A cancelled query leaves nothing behind. When the agent stops, all are answered."""
+        """
+        A cancelled request for the event list is no longer kept as waiting. When the agent stops, waiting and new
+        requests are answered at once.
+        """
         gone: Deferred[Any] = self.list(index=1)
         waiting = self.list(index=1)
         gone.cancel()

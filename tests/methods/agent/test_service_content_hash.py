@@ -28,12 +28,12 @@ class ContentHashTests(SynchronousTestCase):
     """Hashes of known services."""
 
     def test_known(self) -> None:
-        """The datacenter does not count, all else does."""
+        """C{content_hash} gives the same hashes as Consul for a plain service and for a proxy."""
         for wanted, text in KNOWN.items():
             self.assertEqual(content_hash(json.decode(AgentServiceResponse, text)), wanted)
 
     def test_ports(self) -> None:
-        """Named ports count."""
+        """Services that differ only in the name of a port, or in having named ports, have different hashes."""
         one = json.decode(AgentServiceResponse, b'{"ID": "web", "Port": 80, "Ports": [{"Name": "a", "Port": 80}]}')
         other = json.decode(AgentServiceResponse, b'{"ID": "web", "Port": 80, "Ports": [{"Name": "b", "Port": 80}]}')
         self.assertEqual(len({content_hash(service) for service in (one, other, replace(one, ports=()))}), 3)

@@ -38,7 +38,7 @@ class ReportStatusTests(EndpointTestCase):
         return METHODS[METHOD].after(command, response, self.leader)
 
     def test_onlyTheResult(self):
-        """The other fields, and the other node's check, stay."""
+        """A report changes only the status and the output of its check, and leaves the other node's check as it is."""
         other = self.store.catalog.check("other", "c")
         for status in ("passing", "warning", "critical"):
             before = self.store.catalog.check("n", "c")
@@ -48,24 +48,29 @@ class ReportStatusTests(EndpointTestCase):
         self.assertEqual(self.store.catalog.check("other", "c"), other)
 
     def test_permission(self):
-        """The token must write this node, by its stored name too. Without that, it does not learn what exists."""
+        """
+        A report is denied unless the token may write the node under its stored name, whether or not the check exists.
+        """
         for permissions in ("", "node:read:n", "node:write:other", "service:write:db"):
             for check_id in ("c", "absent"):
                 self.assertRaises(PermissionDenied, self.prepare, permissions, check_id=check_id)
         self.assertRaises(PermissionDenied, self.prepare, "node:write:N", node="N")
 
     def test_status(self):
-        """Only the statuses of checks are stored."""
+        """A report with an empty, unknown or capitalized status is refused."""
         for status in ("", "maintenance", "Passing"):
             self.assertRaises(InvalidRequest, self.prepare, status=status)
 
     def test_createsNothing(self):
-        """A check that only another node has does not count."""
+        """A report for a check that only another node has returns C{NO_SUCH_CHECK}."""
         self.register("other", check_id="d")
         self.assertEqual(self.prepare(check_id="d").value, NO_SUCH_CHECK)
 
     def test_checksWithoutResults(self):
-        """Gossip, maintenance mode and sessions keep their say, unlike for another check of the node."""
+        """
+        A report for the check of gossip, of maintenance mode or of a session returns C{NO_SUCH_CHECK}, in either letter
+        case. A report for an ordinary check of the node is written.
+        """
         for fields in (
             {"check_id": "serfHealth"},
             {"check_id": "_node_maintenance"},
@@ -79,7 +84,7 @@ class ReportStatusTests(EndpointTestCase):
         self.assertEqual(self.commit(self.prepare(check_id="disk", **OF_NODE)), WRITTEN)
 
     def test_otherInstance(self):
-        """The result of an instance that differs from the catalog's is not taken."""
+        """A report whose service ID, name, address or port differs from the catalog's returns C{NO_SUCH_CHECK}."""
         for fields in (
             {"service_id": "x"},
             {"service_name": "x"},
@@ -90,7 +95,9 @@ class ReportStatusTests(EndpointTestCase):
             self.assertEqual(self.prepare(**fields).value, NO_SUCH_CHECK)
 
     def test_earlierWrites(self):
-        """A write that is applied first is not undone."""
+        """
+        A report returns C{OUTDATED} and undoes nothing if its check is replaced or deregistered before it is applied.
+        """
         command = self.prepare()
         self.register(notes="replaced")
         self.assertEqual((self.commit(command), self.store.catalog.check("n", "c").notes), (OUTDATED, "replaced"))

@@ -64,7 +64,10 @@ class CheckUpdateTests(SynchronousTestCase):
         return {check.check_id: (check.service_name, check.status) for check in self.store.tables.checks.rows.values()}
 
     def test_registration(self):
-        """The reply waits. The check then counts for the weight in DNS, which ignores checks of other names."""
+        """
+        The registration that renames a service returns only after its check is updated. The check then has the new
+        tags, and its warning gives the instance its warning weight in DNS.
+        """
         done = self.register(service=RENAMED)
         self.commit_one()
         self.assertNoResult(done)
@@ -74,20 +77,25 @@ class CheckUpdateTests(SynchronousTestCase):
         self.assertEqual((instance.checks[0].service_tags, weight_of(instance)), (("a",), 3))
 
     def test_transaction(self):
-        """A transaction has only its own results."""
+        """
+        A transaction that renames a service updates the service's check, and returns no extra result for that update.
+        """
         op = TxnOp(service=TxnServiceOp(verb="set", node="N", service=RENAMED))
         done = self.served.call("Txn.Apply", TxnRequest(ops=(op,)))
         self.commit()
         self.assertEqual((len(self.successResultOf(done).results), self.checks()), (1, {"c": ("new", "warning")}))
 
     def test_otherField(self):
-        """Another port needs no second command."""
+        """A registration that changes only a service's port proposes no update of its checks."""
         self.register(service=NodeService(id="S", service="old", port=2))
         self.commit_one()
         self.assertEqual(self.pending, [])
 
     def test_pendingWrites(self):
-        """No pending write of a check is undone, and the other checks are updated, in batches."""
+        """
+        Renaming a service undoes neither a pending status change nor a pending deregistration of its checks, and all
+        remaining checks get the new name, although they need several batches.
+        """
         self.patch(check_updates, "BATCH_COMMANDS", 3)
         for id in "def":
             self.write_check(id)
@@ -120,7 +128,9 @@ class CheckUpdateTests(SynchronousTestCase):
         self.assertEqual(self.checks(), {"c": ("new", "critical")})
 
     def test_sessionOfCriticalCheck(self):
-        """No session is ended."""
+        """
+        Renaming a service does not end a session that depends on the service's critical check of the type C{session}.
+        """
         self.write_check(**OF_SESSION)
         self.create_session("other")
         self.register(service=RENAMED)
@@ -128,7 +138,7 @@ class CheckUpdateTests(SynchronousTestCase):
         self.assertEqual(len(self.store.tables.sessions.rows), 1)
 
     def test_cancelled(self):
-        """The update does not need the caller."""
+        """A renamed service's check gets the new name even if the caller cancels the registration."""
         done = self.register(service=RENAMED)
         done.cancel()
         self.failureResultOf(done, CancelledError)
@@ -136,7 +146,7 @@ class CheckUpdateTests(SynchronousTestCase):
         self.assertEqual(self.checks(), {"c": ("new", "warning")})
 
     def test_lostLeadership(self):
-        """A write that was applied succeeds, and is not repeated."""
+        """An applied registration succeeds even if the server loses its leadership before the checks are updated."""
         done = self.register(service=RENAMED)
         self.commit_one()
         self.served.consensus.refused = NoLeader()
@@ -144,7 +154,7 @@ class CheckUpdateTests(SynchronousTestCase):
         self.successResultOf(done)
 
     def test_restore(self):
-        """Nothing is proposed that would be applied to a restored state."""
+        """No update of checks is proposed while a snapshot is being restored."""
         self.register(service=RENAMED)
         self.served.consensus.is_restoring = True
         self.commit_one()
