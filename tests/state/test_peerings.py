@@ -62,7 +62,10 @@ class PeeringTests(SynchronousTestCase):
         self.assertIn(words, str(result))
 
     def test_written(self) -> None:
-        """A peering keeps values that a later write does not have; its name ignores case."""
+        """
+        A new peering is pending, and is found by name or ID in any case. A later write that has no state keeps the
+        stored state. Writes raise the index and wake the table's watch.
+        """
         it, peerings = self.it, self.it.store.peerings
         woken = it.watch(table("peering"))
         self.assertIsNone(it.peering(meta={"a": "b"}))
@@ -77,7 +80,10 @@ class PeeringTests(SynchronousTestCase):
         self.assertEqual((len(woken), peerings.index, [one.name for one in peerings.all()]), (1, 3, ["east"]))
 
     def test_clashes(self) -> None:
-        """Names and ids are unique, and a peering cannot change between dialing and accepting."""
+        """
+        Writing a peering is refused if its name is empty, its name or ID is taken, it changes from accepting to
+        dialing, its state and deletion time do not match, or it is new and already marked for deletion.
+        """
         it = self.it
         it.peering()
         self.refused(it.peering(id=TWO), 'already exists with the name "east"')
@@ -89,7 +95,10 @@ class PeeringTests(SynchronousTestCase):
         self.refused(it.peering(name=""), "Missing Peering Name")
 
     def test_ends(self) -> None:
-        """A peering can only be deleted after it was marked for deletion, and cannot be written in between."""
+        """
+        A peering can be deleted only after it was marked for deletion, which removes its secrets and refuses further
+        writes. A peering that is terminated instead stays stored, but is not active.
+        """
         it, peerings = self.it, self.it.store.peerings
         it.peering(
             secrets=SecretsWriteRequest(peer_id=ONE, generate_token=GenerateTokenSecret(establishment_secret="s"))
@@ -147,7 +156,9 @@ class PeeringTests(SynchronousTestCase):
         self.refused(it.secret(), "unexpected request type")
 
     def test_secretsOfWhoDials(self) -> None:
-        """The dialing side has the secrets that the other side issued."""
+        """
+        A peering that dials its peer stores the stream secret that it is given, and refuses the secret of a new token.
+        """
         self.it.peering(peer_server_addresses=("a:1",))
         self.assertIsNone(self.it.secret(establish=EstablishSecret(active_stream_secret="e")))
         self.assertEqual(self.it.store.peerings.secrets(ONE).ids, ("e",))
@@ -158,7 +169,10 @@ class ImportedTests(SynchronousTestCase):
     """The catalog of an imported peer."""
 
     def test_apart(self) -> None:
-        """Nodes and services with the same name are separate, and so are their watches."""
+        """
+        A service that is imported from a peer is separate from a local one with the same node and name: each has its
+        own instances, index, watches and virtual IP, and removing the imported one keeps the local one.
+        """
         it = Driven()
         it.switch_virtual_ips_on()
         ours, theirs = it.watch(service("web")), it.watch(peer_key("east", service("web")))
@@ -181,7 +195,10 @@ class ImportedTests(SynchronousTestCase):
         self.assertEqual(it.store.index, it.index)
 
     def test_deletedPeers(self) -> None:
-        """The last deleted peerings keep the indexes of their catalogs. A catalog with nodes is never dropped."""
+        """
+        Only the last C{DELETED_PEERS_KEPT} deleted peerings keep their empty catalogs, with their indexes. The catalog
+        of a deleted peering that still has a node is not dropped.
+        """
         it = Peered()
         it.switch_virtual_ips_on()
         names = [f"peer{number}" for number in range(DELETED_PEERS_KEPT + 3)]
@@ -199,7 +216,7 @@ class ImportedTests(SynchronousTestCase):
         self.assertNotEqual(it.store.virtual_ips.of_service("web"), "")
 
     def test_refused(self) -> None:
-        """A refused command also changes nothing there."""
+        """Registering a peer's service on a local node is refused, and adds no node to the peer's catalog."""
         it = Driven()
         lost = NodeService(id="web1", service="web", peer_name="east")
         self.assertIsInstance(it.register("n1", service=lost, peer_name=""), InvalidRequest)

@@ -64,7 +64,10 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(str(result), words)
 
     def test_lives(self) -> None:
-        """A query is created, changed and deleted, with its indexes."""
+        """
+        An updated query keeps its CreateIndex and is found only by its new name. A deleted query is found neither by
+        name nor by ID, and deleting it again does not raise the index.
+        """
         self.assertIsNone(self.put(1, "one"))
         self.put(2, "two")
         self.assertIsNone(self.put(1, "uno", op="update"))
@@ -98,7 +101,10 @@ class QueryTests(SynchronousTestCase):
         self.assertIsInstance(self.it.apply(Command.PREPARED_QUERY, broken), InvalidRequest)
 
     def test_namesBelongToOne(self) -> None:
-        """Names are unique, and cannot be the id of another query."""
+        """
+        A query is refused if its name is that of another query, in any case, or the ID of a query. Only one template
+        may have the empty name. An update may keep the query's own name.
+        """
         self.put(1, "taken")
         self.assertRefused(self.put(2, "Taken"), "name 'Taken' aliases an existing query name")
         self.assertRefused(self.put(2, id_of(1)), f"name '{id_of(1)}' aliases an existing query ID")
@@ -110,7 +116,10 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(len(self.queries.list()[1]), 2)
 
     def test_refusals(self) -> None:
-        """Refused commands have Consul's texts."""
+        """
+        A command with an unknown operation, session or template type, or without a query, is refused with Consul's
+        error text. Resolving an empty name, or a template by its ID, is refused too.
+        """
         request = PreparedQueryRequest(op="burn", query=PreparedQuery(id=id_of(1)))
         self.assertRefused(self.it.apply(Command.PREPARED_QUERY, request), "Invalid PreparedQuery operation 'burn'")
         request = PreparedQueryRequest(op="create")
@@ -127,7 +136,9 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(str(caught.exception), "prepared query templates can only be resolved up by name, not by ID")
 
     def test_endsWithItsSession(self) -> None:
-        """A query is deleted when its session ends for any reason; others stay."""
+        """
+        When a failed check ends a session, the queries of that session are deleted. A query without a session stays.
+        """
         self.it.register("n1")
         self.it.check("n1", "alive")
         self.it.session(SESSION, node_checks=("alive",))
@@ -139,7 +150,10 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(self.queries.index, self.it.index)
 
     def test_watched(self) -> None:
-        """A watch on one query is woken only by it; a watch on all by any."""
+        """
+        A watch on one query is woken when that query is deleted, but not when another is created. A watch on the table
+        of queries is woken by that creation.
+        """
         self.put(1, "one")
         one = self.it.watch(prepared_query(query_key(id_of(1))))
         every = self.it.watch(table("prepared-queries"))
@@ -149,7 +163,7 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(one, [3])
 
     def test_undoneWithTheRest(self) -> None:
-        """A refused command does not change the names."""
+        """After a refused update that would have renamed a query, the query is still found by its old name only."""
         self.put(1, "one")
         before = self.queries.list()
         self.put(1, "two", op="update", session="nobody")
@@ -169,7 +183,10 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(self.found("geo"), "nothing")
 
     def test_longestPrefix(self) -> None:
-        """For any templates, the result is the same as that of a linear search."""
+        """
+        After random creations and deletions, a name resolves to the query with that name, or else to the template whose
+        name is its longest prefix.
+        """
         names = st.text("abA", max_size=5)
 
         @given(st.lists(st.tuples(names, st.booleans(), st.booleans()), max_size=10), st.lists(names, max_size=5))
@@ -195,7 +212,10 @@ class QueryTests(SynchronousTestCase):
         same()
 
     def test_asInPlainWords(self) -> None:
-        """For any changes of queries and sessions, the result is the same as that of a simple model."""
+        """
+        After random changes of queries and sessions, the store accepts, lists and resolves the same queries as the
+        simple model L{Plain}.
+        """
         numbers = st.integers(0, 3)
         names = st.sampled_from(["", "a", "B", "ab", id_of(2)])
         sessions = st.sampled_from(["", SESSIONS[0], SESSIONS[1].upper()])
@@ -351,7 +371,10 @@ class TemplateTests(SynchronousTestCase):
             self.assertEqual(QueryTemplate(query).render("n", "").service.tags, left)
 
     def test_refusals(self) -> None:
-        """An error has the text and its field."""
+        """
+        The error for an invalid template quotes the faulty text and names its field. A syntax error in a text is
+        reported before an unknown variable or an invalid regular expression.
+        """
         self.assertEqual(
             self.refused(service=ServiceQuery(service="s", node_meta={"zone": "${broken"})),
             "Bad format '${broken' in Service.NodeMeta[zone]: parse error at 1:9: "
@@ -369,7 +392,7 @@ class TemplateTests(SynchronousTestCase):
         self.assertIn("Service.Tags[0]", self.refused(service=service, template=regexp))
 
     def test_anyQuery(self) -> None:
-        """Any query is a valid template or refused, and renders any name or refuses it."""
+        """Compiling and rendering a random query as a template raises no exception other than L{InvalidRequest}."""
 
         @given(records(PreparedQuery), st.text("ab-${}", max_size=6))
         def decided(query: PreparedQuery, name: str) -> None:

@@ -57,7 +57,10 @@ class TemplateEntryTests(SynchronousTestCase):
             self.assertIn(f'strconv.ParseFloat: parsing "{text}": {reason}', str(refusal))
 
     def test_beyondLimitsOfRequests(self) -> None:
-        """A template that is too long and too high for a request works, also after a snapshot."""
+        """
+        A template in the log that is longer and more deeply nested than a request may be is applied, and is resolved
+        after a snapshot is restored.
+        """
         name = "a" * 20_000
         self.assertIsNone(self.apply(template(formula_of_height(760), pattern_of_height(400), name)))
         restored = Driven()
@@ -66,12 +69,18 @@ class TemplateEntryTests(SynchronousTestCase):
         self.assertEqual((service.service, service.tags), ("1", ("a,,",)))
 
     def test_highPattern(self) -> None:
-        """A regular expression may have 1,000 levels, as in Go."""
+        """
+        A template whose regular expression is nested 1,000 levels deep is accepted, and one with 1,001 levels is
+        refused.
+        """
         self.assertIsNone(self.apply(template(regexp=pattern_of_height(1000))))
         self.assertIn("nests too deeply", str(self.apply(template(regexp=pattern_of_height(1001)))))
 
     def test_highUnusedPattern(self) -> None:
-        """A part that is repeated zero times may have any height, since 0.9.0 applies such an entry."""
+        """
+        A part of a regular expression that is repeated zero times may be nested deeper than the limit, since 0.9.0
+        applies such an entry.
+        """
         self.assertIsNone(self.apply(template(regexp=f"({pattern_of_height(3000)}){{0}}")))
 
     @slow

@@ -24,7 +24,10 @@ def agent(number, role="client"):
 
 class SecureStateTests(SynchronousTestCase):
     def test_followsChanges(self):
-        """After each change, also a malformed row, it equals what is parsed from the whole table."""
+        """
+        After each random write, removal or malformed row, the result of L{secure_state} equals one that is parsed anew
+        from the whole table.
+        """
         rows = [SecureCluster(domain="a"), SecureCluster(domain="b"), agent(1), agent(2, "server")]
         rows += [StoredInvitation(id="i", hash="h", used=used) for used in (0, 1)] + [RemovedKey(key="k", name="n")]
         random, store = Random(1), Store()
@@ -42,13 +45,19 @@ class SecureStateTests(SynchronousTestCase):
             self.assertEqual(vars(state), vars(secure_state(fresh)))
 
     def test_claimCounts(self):
-        """An agent's record is a use, although the invitation's row is not yet updated."""
+        """
+        If an agent's record says that it made the second use of an invitation, the invitation counts as used twice,
+        although its own row still says once.
+        """
         store, invitation = Store(), StoredInvitation(id="i", used=1)
         put(store, agent(2))
         self.assertEqual(secure_state(store).used(invitation), 2)
 
     def test_watches(self):
-        """A client agent's row wakes nothing that waits for the servers or the authority."""
+        """
+        Writing a client agent's row wakes only the watch on agents. The watches on servers and on the cluster are woken
+        by a server's row and by the cluster's row.
+        """
         store, woken = Store(), []
         for name in ("CLUSTER_WATCH", "SERVERS_WATCH", "AGENTS_WATCH", "INVITATIONS_WATCH"):
             store.watches.wait([getattr(secure, name)], lambda name=name: woken.append(name))
@@ -59,5 +68,9 @@ class SecureStateTests(SynchronousTestCase):
         self.assertEqual(woken, ["AGENTS_WATCH", "SERVERS_WATCH", "CLUSTER_WATCH"])
 
     def test_repr(self):
+        """
+        The cluster's private key appears neither in the C{repr} of its record nor in that of the command that stores
+        it.
+        """
         cluster = SecureCluster(private_key="hush")
         self.assertNotIn("hush", repr((cluster, secure.upsert(cluster))))

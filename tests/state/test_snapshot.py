@@ -39,7 +39,10 @@ class RoundTripTests(SynchronousTestCase):
         self.assertEqual(len(machine.store.catalog.service("n1", "web").tags), VALUES_MAX)
 
     def test_highestLockIndex(self) -> None:
-        """A lock raises each lock index to one that a snapshot can store."""
+        """
+        Locking a key adds one to its lock index, wrapping to 0 after the highest 64-bit number, and the result survives
+        a snapshot.
+        """
         for before, after in ((-2, -1), (2**64 - 2, 2**64 - 1), (2**64 - 1, 0)):
             it = full()
             it.kv("set", b"new", lock_index=before)
@@ -60,7 +63,9 @@ class RoundTripTests(SynchronousTestCase):
         )
 
     def test_namedPorts(self) -> None:
-        """Services with named ports have no C{port} in Consul's snapshots, and get the default one."""
+        """
+        A service that has named ports but no C{port} in a snapshot is restored with its default named port as C{port}.
+        """
         it = Driven()
         web = NodeService(id="web", service="web", ports=(ServicePort(name="http", port=80, default=True),))
         it.register("n1", service=web)
@@ -104,7 +109,10 @@ class RoundTripTests(SynchronousTestCase):
         self.assertEqual(seen, list(map(int, ORDER)))
 
     def test_piecesAreBounded(self) -> None:
-        """The size of the pieces is limited in bytes, so that large values do not add up."""
+        """
+        A snapshot of 40 values of 50,000 bytes is written in pieces, none of which exceeds C{PIECE_BYTES} by much more
+        than one value.
+        """
         it = Driven()
         for n in range(40):
             it.store.kv.set(n + 1, DirEntry(key=b"k%d" % n, value=bytes(50_000)))

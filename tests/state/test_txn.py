@@ -102,7 +102,7 @@ class KeyTests(SynchronousTestCase):
         self.assertEqual(woken, [])
 
     def test_failures(self) -> None:
-        """Each operation has Consul's error text."""
+        """Each failed operation on a key in a transaction is reported with Consul's error text."""
         self.it.register("n1")
         self.it.session(ID)
         texts = self.failures(
@@ -132,7 +132,10 @@ class KeyTests(SynchronousTestCase):
         )
 
     def test_locks(self) -> None:
-        """Locks are acquired and released in a transaction."""
+        """
+        Transactions can lock a key, check its session and unlock it. Locking with an unknown session fails only that
+        operation's position, and the lock stays held.
+        """
         self.it.register("n1")
         self.it.session(ID)
         response = self.it.txn(key_op("lock", b"k", b"v", session=ID), key_op("check-session", b"k", session=ID))
@@ -142,12 +145,12 @@ class KeyTests(SynchronousTestCase):
         self.assertIsNone(self.it.txn(key_op("unlock", b"k", session=ID)).errors)
 
     def test_readingOnly(self) -> None:
-        """A read-only transaction needs no command."""
+        """C{read_txn} returns the values of a read-only transaction directly from the store, without a log entry."""
         response = self.it.store.read_txn([key_op("get", b"old"), key_op("get-tree", b"o")])
         self.assertEqual([result.kv and result.kv.value for result in response.results or ()], [b"1", b"1"])
 
     def test_unknownVerbStops(self) -> None:
-        """An unknown operation raises an exception, and the server stops."""
+        """A transaction with an unknown verb or an empty operation raises L{UnknownVerb}."""
         for op in (
             key_op("twist", b"a"),
             node_op("twist", "n"),
@@ -198,7 +201,10 @@ class CatalogTests(SynchronousTestCase):
         self.assertEqual(self.it.store.catalog.nodes()[1], [])
 
     def test_failures(self) -> None:
-        """Each operation has Consul's error text, and nothing changes."""
+        """
+        Each failed operation on a node, service or check is reported with Consul's error text, and the store's index
+        stays 0.
+        """
         response = self.it.txn(
             node_op("get", "n1"),
             node_op("cas", "n1", modify_index=3),
@@ -231,7 +237,10 @@ class CatalogTests(SynchronousTestCase):
         self.assertEqual(self.it.store.index, 0)
 
     def test_comparedAndRefused(self) -> None:
-        """If a comparison succeeds, but the catalog refuses the change, this is not a failure, and nothing changes."""
+        """
+        If a C{cas} operation has the right index but the catalog refuses its change, the transaction returns neither an
+        error nor a result, and nothing changes.
+        """
         self.it.register("n1")
         self.it.txn(node_op("set", "n1", id=ID), check_op("set", "n1", check_id="serfHealth", status="passing"))
         other = ID.replace("1", "2")
@@ -245,7 +254,7 @@ class CatalogTests(SynchronousTestCase):
         self.assertEqual(rows(self.it.store), before)
 
     def test_namelessCheck(self) -> None:
-        """A check without a node or an id is not found by any operation, with the text of Consul's table."""
+        """Each operation on a check without a node or an ID fails with Consul's error text for that operation."""
         self.it.register("n1")
         response = self.it.txn(
             check_op("get", "n1"),
@@ -267,7 +276,7 @@ class CatalogTests(SynchronousTestCase):
         )
 
     def test_sessions(self) -> None:
-        """Deleting a session returns no result for its keys."""
+        """Deleting a session in a transaction removes the session, but the key that it has locked still names it."""
         self.it.register("n1")
         self.it.session(ID)
         self.it.kv("lock", b"k", session=ID)

@@ -80,7 +80,10 @@ class JournalTests(JournalCase):
         self.assertEqual(self.disk.descriptors, {})
 
     def test_none(self) -> None:
-        """A missing file gives None; an unreadable one is an error."""
+        """
+        Reading a journal whose file is missing gives C{None}. If the path is a directory, reading fails with
+        L{DiskFailed}.
+        """
         self.assertIsNone(self.successResultOf(self.journal.read(9)))
         journal = Journal(self.mktemp(), self.clock, Inline(), lambda: b"")
         os.mkdir(journal.path)
@@ -126,7 +129,10 @@ class JournalTests(JournalCase):
             self.assertEqual(self.disk.descriptors, {})
 
     def test_closes(self) -> None:
-        """Closing writes the waiting lines, even if the last attempt failed; nothing is written after that."""
+        """
+        Closing a journal tries a failed write once more. No timer is left afterwards, and a line that is appended later
+        starts none.
+        """
         self.disk.fail("write", errno.ENOSPC)
         self.journal.append(b"a\n")
         self.journal.flush()
@@ -138,7 +144,10 @@ class JournalTests(JournalCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_told(self) -> None:
-        """The caller that replaces the file gets the result, or the reason for a failure."""
+        """
+        C{replace} fires with an empty string on success, and with the reason if the disk is full or the journal is
+        closed.
+        """
         self.assertEqual(self.successResultOf(self.journal.replace()), "")
         self.disk.fail("write", errno.ENOSPC)
         self.assertIn("no space left on device", self.successResultOf(self.journal.replace()))

@@ -34,12 +34,16 @@ class CheckedReaderTests(SynchronousTestCase):
         return found
 
     def test_whole(self) -> None:
-        """An unchanged file is read."""
+        """
+        A file with the expected length and checksum is returned unchanged, whether it is read in pieces or at once.
+        """
         self.assertEqual(self.read(DATA), DATA)
         self.assertEqual(reader(DATA).read(), DATA)
 
     def test_changed(self) -> None:
-        """For a changed, truncated or extended file, an error names it, and its last piece is not returned."""
+        """
+        Reading a changed, truncated or extended file raises L{Corrupt} with the file's name and the kind of damage.
+        """
         for damaged, why in (
             (DATA[:5000] + b"x" + DATA[5001:], "wrong checksum"),
             (DATA[:-1], "1 bytes are missing at the end"),

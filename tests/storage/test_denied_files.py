@@ -14,11 +14,14 @@ DENIED, BROKEN = OSError(errno.EACCES, "Permission denied"), OSError(errno.EIO, 
 
 class DenialTests(SynchronousTestCase):
     def test_errorTypes(self):
-        """The type decides whether a store may be discarded."""
+        """L{disk_error} returns L{FileDenied} for a missing permission, and L{DiskFailed} for an I/O error."""
         self.assertEqual([type(disk_error(error, "log")) for error in (DENIED, BROKEN)], [FileDenied, DiskFailed])
 
     def test_dataDirectory(self):
-        """The refusal names the owner and the mode after a denial, and otherwise the error."""
+        """
+        If the data directory cannot be opened for a missing permission, the error names its owner and mode. After an
+        I/O error, it names that error.
+        """
         for error, expected in (DENIED, "belongs to .* and has mode"), (BROKEN, "Input/output error"):
             self.patch(directory, "sync_directory", Mock(side_effect=error))
             refusal = self.assertRaises(directory.DirectoryRefused, directory.DataDirectory(Path(self.mktemp())).open)

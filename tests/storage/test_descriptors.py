@@ -55,6 +55,6 @@ class DescriptorTests(SynchronousTestCase):
         self.assertEqual(self.write_segment(3), 3)
 
     def test_close(self):
-        """A closed log has no descriptor."""
+        """Closing the log closes all file descriptors that it has opened."""
         self.log.close()
         self.assertEqual(self.free, 100)

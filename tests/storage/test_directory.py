@@ -33,7 +33,7 @@ class DataDirectoryTests(SynchronousTestCase):
         self.assertEqual((self.path / "format").read_text(), f"{FORMAT}\n")
 
     def test_tightened(self) -> None:
-        """Permissions for other users are removed."""
+        """Opening an existing data directory that others can read changes its mode to 0700."""
         self.path.mkdir(mode=0o755)
         self.path.chmod(0o755)
         self.directory.open()
@@ -41,8 +41,8 @@ class DataDirectoryTests(SynchronousTestCase):
 
     def test_oneUser(self) -> None:
         """
-        A second process is refused; the message names the directory and the process. After the first has ended, it
-        works.
+        Opening a data directory that is in use is refused with an error that names the directory and the process.
+        Opening it with a waiting time succeeds if the first user closes it meanwhile.
         """
         self.directory.open()
         other = DataDirectory(self.path)
@@ -78,7 +78,10 @@ class DataDirectoryTests(SynchronousTestCase):
             self.assertIn("format", str(error))
 
     def test_consulsDirectory(self) -> None:
-        """The data directory of a Consul server is not taken for an empty one."""
+        """
+        The data directory of a Consul server is refused with a hint to C{txconsul migrate copy}, and nothing is added
+        to it.
+        """
         (self.path / "raft").mkdir(parents=True)
         (self.path / "raft" / "raft.db").write_bytes(b"x")
         error = self.assertRaises(DirectoryRefused, self.directory.open)
@@ -117,13 +120,16 @@ class NodeIDTests(SynchronousTestCase):
         self.assertEqual(stat.S_IMODE(path.stat().st_mode), 0o600)
 
     def test_lenient(self) -> None:
-        """Capital letters and a line break do not matter."""
+        """A node ID file with capital letters and a final line break is loaded as the ID in lower case."""
         path = Path(self.mktemp())
         path.write_text(NODE_ID.upper() + "\n")
         self.assertEqual(load_node_id(path), NODE_ID)
 
     def test_damaged(self) -> None:
-        """Anything else is an error; the message names the file."""
+        """
+        Loading a node ID file that has no UUID raises L{Corrupt} with the file's path. Storing an ID that is no UUID
+        raises L{ValueError}.
+        """
         path = Path(self.mktemp())
         for text in (b"x" * 36, NODE_ID.encode()[:-1], b"\xff" * 9000):
             path.write_bytes(text)

@@ -44,7 +44,7 @@ class DiskThreadTests(TestCase):
         return gatherResults([failing, thread.close()]).addCallback(check)
 
     def test_neverUsed(self) -> None:
-        """An unused thread never starts, and closes immediately."""
+        """An unused L{DiskThread} closes immediately, and then refuses new jobs."""
         thread = DiskThread(reactor, "test")  # type: ignore[arg-type]
         self.successResultOf(thread.close())
         self.assertRaises(RuntimeError, thread.run, len, "")
@@ -86,7 +86,10 @@ class HangTests(TestCase):
         self.patch(HangWatch, "_hanging", set())
 
     def test_once(self) -> None:
-        """Each hang has one line for all threads, and so has its end. Then no timer remains."""
+        """
+        If two disk threads hang, one log line reports the hang and one its end. A second hang is reported again, and no
+        timer remains afterwards.
+        """
         results: SimpleQueue[object] = SimpleQueue()
         self.clock.callFromThread = lambda call, result: results.put(result)
         threads = [DiskThread(self.clock, name) for name in ("raft log", "agent files")]
@@ -107,7 +110,10 @@ class HangTests(TestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_harmless(self) -> None:
-        """A long queue on a slow disk is no hang. Neither is a pause of the process, or a slow plugin."""
+        """
+        No hang is logged for a queue whose tasks end every 8 seconds, for a jump of the clock by 600 seconds, or for a
+        plugin's task that does not end.
+        """
         HangWatch(self.clock, "plugins").add_task()
         watch = HangWatch(self.clock, "raft log")
         for _ in range(10):

@@ -25,7 +25,10 @@ class FileWriterTests(SynchronousTestCase):
         self.first = self.writer.write({self.root / "a": Content(b"first")})
 
     def test_order(self) -> None:
-        """The last change of a file counts. A result waits for its own changes."""
+        """
+        Of several queued changes of a file, the last one takes effect. The Deferred of a write or flush fires only
+        after its own changes are done, not with an earlier write.
+        """
         later = self.writer.write({self.root / "a": None, self.root / "b": Content(b"old")})
         self.writer.write_unobserved({self.root / "b": Content(b"new", sync=True)})
         flushed = self.writer.flush()
@@ -64,7 +67,10 @@ class FileWriterTests(SynchronousTestCase):
         return done
 
     def test_syncedTogether(self) -> None:
-        """No sync of a file waits for another. One that fails leaves no file."""
+        """
+        The files of one write are synced at the same time. If one sync fails, the write fails and that file is not
+        created, but the others are.
+        """
         barrier = Barrier(3, timeout=120)
 
         def sync(files: Files, descriptor: int) -> None:
@@ -102,7 +108,10 @@ class FileWriterTests(SynchronousTestCase):
         self.assertEqual((path.read_text(), self.writer.failed), ("later", {}))
 
     def test_inPlace(self) -> None:
-        """A file is overwritten only if it is short and keeps its length. Otherwise it is replaced."""
+        """
+        With C{in_place}, a file keeps its inode only if the new content has the same length and fits into one sector.
+        Otherwise the file is replaced.
+        """
         path, long = self.root / "a", SECTOR_BYTES + 1
         self.worker.release()
         for data, is_same in ((b"other", True), (b"new", False), (b"a" * long, False), (b"b" * long, False)):
@@ -125,11 +134,14 @@ class RedoLogTests(SynchronousTestCase):
         self.service.write_bytes(b"service")
 
     def test_finished(self) -> None:
-        """The start writes the check, and has nothing left to do."""
+        """
+        After a crash between writing a service's file and its check's file, C{recover} writes the check from the redo
+        log.
+        """
         self.assertEqual((self.writer.recover(), self.check.read_bytes()), ({}, b"check"))
 
     def test_damaged(self) -> None:
-        """A log that is damaged, or has only some zero bytes, changes no file."""
+        """C{recover} writes no file if the redo log is damaged or consists of four zero bytes."""
         for text in (self.path.read_bytes()[:-1] + b"x", bytes(4)):
             self.path.write_bytes(text)
             self.assertEqual((self.writer.recover(), self.check.exists()), ({}, False))

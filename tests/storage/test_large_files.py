@@ -28,11 +28,14 @@ class ScratchFileTests(SynchronousTestCase):
         return file
 
     def test_small(self):
-        """A small file needs no disk."""
+        """A small L{ScratchFile} can be written and read back without any usable directory."""
         self.assertEqual(self.successResultOf(self.new("", b"a", b"b").finish()).read(), b"ab")
 
     def test_large(self):
-        """A large file is in the data directory. Its producer and its reader wait for the thread."""
+        """
+        A large L{ScratchFile} is stored in the data directory and returns all that was written. C{wait} after a large
+        write, and C{finish}, fire only after the disk thread has done its work.
+        """
         file = self.new(self.data, b"a", LARGE)
         self.assertNoResult(wait := file.wait())
         self.worker.release()
@@ -44,7 +47,10 @@ class ScratchFileTests(SynchronousTestCase):
         self.assertTrue(self.successResultOf(finished).read() == b"a" + LARGE + b"z")
 
     def test_error(self):
-        """An error ends the wait. The next write and the end report it, with the directory."""
+        """
+        If a large L{ScratchFile} cannot be created, C{wait} still fires, the next write raises an error, and C{finish}
+        fails with an error that names the missing directory.
+        """
         file = self.new("", LARGE)
         wait = file.wait()
         self.worker.release()

@@ -12,7 +12,10 @@ LIMIT = 1 << 20
 
 class TailTests(SynchronousTestCase):
     def test_memory(self) -> None:
-        """The entries that it has dropped are freed soon, however large they are."""
+        """
+        For entries of any size, the cache references at most its limit in bytes plus the share C{DROPPED_SHARE} of
+        dropped entries, and still returns the newest entries in order.
+        """
         for size in (1_000, 100_000, 2 * LIMIT):
             tail = Tail(LIMIT)
             for index in range(1, 2_000):

@@ -49,7 +49,7 @@ class LogCountsTests(SynchronousTestCase):
         self.successResultOf(self.log_store.sync())
 
     def test_documented(self) -> None:
-        """All of them are in the table of metrics."""
+        """The published C{raft.wal.*} metrics are exactly those that C{METRICS} lists."""
         names = {one.name.removeprefix("consul.") for one in self.metrics.prometheus_metrics()}
         self.assertEqual(names, {name for name in METRICS if name.startswith("raft.wal.")})
 
@@ -75,7 +75,10 @@ class LogCountsTests(SynchronousTestCase):
         self.assertEqual(self.value("log_entry_bytes_read"), self.value("log_entry_bytes_written"))
 
     def test_truncated(self) -> None:
-        """Entries are deleted at the end, and at the beginning when a file is no longer needed."""
+        """
+        The metrics count the entries that are deleted from the end of the log, and those deleted from its beginning by
+        a compaction or a reset. They also give the age of the last full segment.
+        """
         self.write(1, 3)
         self.log_store.truncate_after(2)
         self.assertEqual(self.value("tail_truncations"), 1)
@@ -92,7 +95,9 @@ class LogCountsTests(SynchronousTestCase):
         self.assertEqual(self.value("head_truncations"), index - 1)
 
     def test_vote(self) -> None:
-        """Term and vote are read at the start, and written."""
+        """
+        Loading the term and vote once and storing them twice gives a C{stable_gets} of 1 and a C{stable_sets} of 2.
+        """
         store = StableStore("/log/vote", files=self.disk, counts=self.counts)
         store.load()
         store.store(1, "a")

@@ -57,7 +57,10 @@ class FrameTests(SynchronousTestCase):
 
     @given(UINT64, st.binary(min_size=8, max_size=8), UINT64, UINT64)
     def test_segmentHeader(self, sequence: int, salt: bytes, first_batch: int, end: int) -> None:
-        """The header of a segment is decoded again."""
+        """
+        An encoded segment header is C{BATCHES_FROM} bytes long, and decodes to the same header even if more data
+        follows.
+        """
         header = SegmentHeader(sequence, salt, first_batch, end)
         data = encode_segment_header(header)
         self.assertEqual(len(data), BATCHES_FROM)
@@ -95,7 +98,7 @@ class FrameTests(SynchronousTestCase):
 
     @given(st.binary(max_size=300), st.integers(0, 300))
     def test_anyBytes(self, data: bytes, at: int) -> None:
-        """Any bytes give L{Damaged}, never another exception."""
+        """Decoding arbitrary bytes as a batch, a frame or a segment header raises L{Damaged}."""
         self.assertRaises(Damaged, decode_batch, data, at, SALT, at)
         self.assertRaises(Damaged, decode_frame, data, at, 1)
         self.assertRaises(Damaged, decode_segment_header, data)

@@ -58,7 +58,10 @@ class CrashTests(SynchronousTestCase):
         self.assertIn(held, states[max(synced) :])
 
     def test_deadStoresDoNothing(self) -> None:
-        """The store of a dead process changes nothing on the disk."""
+        """
+        After a simulated crash, writes to the stores that were opened before it do not reach the disk, and their
+        Deferreds never fire.
+        """
         store, stable, snapshots = (
             MemoryLogStore(self.disk),
             MemoryStableStore(self.disk),
@@ -76,7 +79,7 @@ class CrashTests(SynchronousTestCase):
         self.assertEqual((self.disk.log.entries, self.disk.stable, self.disk.snapshots), ([], (0, ""), []))
 
     def test_deadStoresSyncNothing(self) -> None:
-        """The store of a dead process does not make the next process's data durable."""
+        """Syncing a store from before a simulated crash does not make the entries of a newly opened store durable."""
         dead = MemoryLogStore(self.disk)
         self.disk.crash()
         MemoryLogStore(self.disk).append(entries(1, 2))
@@ -115,7 +118,7 @@ class CrashTests(SynchronousTestCase):
         self.failureResultOf(store.sync(), DiskFailed)
 
     def test_closeWaitsForTheSync(self) -> None:
-        """A store is closed when its pending work is done."""
+        """The Deferred of C{close} fires only after the pending sync has finished."""
         store = MemoryLogStore(self.disk)
         store.append(entries(1, 2))
         store.sync()

@@ -62,7 +62,10 @@ class DirectoryTests(SynchronousTestCase):
         self.assertRaises(FileNotFoundError, self.files.open, first, os.O_RDONLY)
 
     def test_limit(self):
-        """Only a limited number of files is kept open."""
+        """
+        If only one file may be kept open, only the first of two segments can be read after the data directory is
+        deleted.
+        """
         self.patch(directory, "KEPT_OPEN_MAX", 1)
         self.add_segment()
         self.add_segment()
@@ -72,7 +75,10 @@ class DirectoryTests(SynchronousTestCase):
         self.assertRaises(FileNotFoundError, self.files.open, second, os.O_RDONLY)
 
     def test_vote(self):
-        """The file of term and vote is not made again."""
+        """
+        After the data directory is deleted, the term and vote can still be stored and loaded, but their file is not
+        created again at its path.
+        """
         stable = StableStore(str(self.raft / "vote"), files=self.files)
         stable.store(1, "a")
         shutil.rmtree(self.data)
@@ -96,7 +102,10 @@ class DirectoryTests(SynchronousTestCase):
         return sorted(path.name for path in self.raft.glob("vote*"))
 
     def test_deletionOutside(self):
-        """A path outside the directory does not follow it when it is moved."""
+        """
+        After the Raft directory is moved, deleting a file outside it deletes the file at the given path, not the one of
+        that name beside the moved directory.
+        """
         (self.data / "deeper").mkdir()
         paths = self.data / "file", self.data / "deeper/file"
         for path in paths:
@@ -106,21 +115,29 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual([path.exists() for path in paths], [False, True])
 
     def test_released(self):
-        """A path follows the moved directory only until that is released."""
+        """
+        After the Raft directory is moved, its old path still works through L{OpenDirectory} until C{release} is called.
+        """
         self.raft.rename(self.data / "raft.old")
         self.assertTrue(self.files.is_directory(str(self.raft)))
         self.files.release()
         self.assertRaises(FileNotFoundError, self.files.list, str(self.raft))
 
     def test_copyOfUnopenedVote(self):
-        """A copy loses its vote even if the original vote is not kept open."""
+        """
+        If the Raft directory is replaced by a copy, the next write renames the copy's vote file to C{vote.stale}, even
+        if the original vote file was never opened.
+        """
         (self.raft / "vote").touch()
         shutil.copytree(self.raft.rename(self.data / "raft.old"), self.raft)
         self.successResultOf(self.add_entry())
         self.assertEqual(self.votes(), ["vote.stale"])
 
     def test_newVote(self):
-        """A vote in place of a deleted directory stays if no other vote is kept open."""
+        """
+        If the Raft directory is deleted and created again with a vote file, that file is not renamed, provided that no
+        earlier vote file is open.
+        """
         shutil.rmtree(self.raft)
         self.raft.mkdir()
         (self.raft / "vote").touch()
@@ -128,14 +145,20 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual(self.votes(), ["vote"])
 
     def test_voteAfterCopy(self):
-        """A copy in the directory's place loses its vote when the original gets a newer one."""
+        """
+        If the Raft directory is moved and a copy takes its place, a new vote is stored in the moved original, and the
+        copy's vote file is renamed to C{vote.stale}.
+        """
         stable, moved = self.vote_and_move()
         shutil.copytree(moved, self.raft)
         stable.store(7, "b")
         self.assertEqual((self.votes(), StableStore(str(moved / "vote")).load()), (["vote.stale"], (7, "b")))
 
     def test_entryAfterCopy(self):
-        """An append to the open segment renames the vote of a copy, also if that has appeared after other writes."""
+        """
+        If a copy takes the place of the moved Raft directory, even after further writes, the next append renames the
+        copy's vote file to C{vote.stale}, without starting a new segment.
+        """
         _, moved = self.vote_and_move()
         self.add_entry()
         shutil.copytree(moved, self.raft)
@@ -143,7 +166,10 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual((self.votes(), len(self.log.needed_files())), (["vote.stale"], 1))
 
     def test_copyOfDeleted(self):
-        """A copy also loses its vote if the original is deleted."""
+        """
+        If a copy takes the place of the Raft directory and the original is deleted, the next append renames the copy's
+        vote file to C{vote.stale}.
+        """
         _, moved = self.vote_and_move()
         shutil.copytree(moved, self.raft)
         shutil.rmtree(moved)
@@ -151,7 +177,10 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual(self.votes(), ["vote.stale"])
 
     def test_secondCopy(self):
-        """A vote that was renamed earlier is not overwritten."""
+        """
+        If the Raft directory is replaced by a copy twice, both vote files are kept, as C{vote.stale} and
+        C{vote.stale.stale}.
+        """
         _, moved = self.vote_and_move()
         for _ in range(2):
             shutil.copytree(moved, self.raft, dirs_exist_ok=True)
@@ -159,7 +188,10 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual(self.votes(), ["vote.stale", "vote.stale.stale"])
 
     def test_readOnlyCopy(self):
-        """A write is not acknowledged if the vote of a copy cannot be renamed."""
+        """
+        If a copy has taken the Raft directory's place and its vote file cannot be renamed, storing a vote raises
+        L{DiskFailed}.
+        """
         stable, moved = self.vote_and_move()
         shutil.copytree(moved, self.raft)
 
@@ -179,7 +211,10 @@ class DirectoryTests(SynchronousTestCase):
         self.assertEqual(StableStore(str(self.raft / "vote")).load(), (7, "b"))
 
     def test_otherFileSystem(self):
-        """Nothing makes the directory again on another file system."""
+        """
+        After the data directory's file system is unmounted, writes of the log, of snapshots and of other files fail,
+        and none of them creates the directory again.
+        """
         files = OwnDirectory(str(self.data))
         snapshots = SnapshotStore(str(self.raft / "snapshots"), Inline(), files=self.files)
         self.unmount()

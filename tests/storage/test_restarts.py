@@ -50,11 +50,15 @@ class _Restarts:
             self.assertEqual(self.start(disk.after_crash(Random(seed), 512)), found)
 
     def test_powerCutAfterStart(self):
+        """
+        After writes were interrupted at any operation, the data that the next start finds is still there after a power
+        cut.
+        """
         for disk in self.interrupted_disks():
             self.assertSurvives(disk, self.start(disk))
 
     def test_powerCutDuringStart(self):
-        """The writes of a start put nothing at risk that was durable."""
+        """A power cut at any of the first 20 disk operations of a start loses none of the stored data."""
         for number in range(20):
             disk = FakeDisk("/raft")
             self.write(disk)
@@ -86,7 +90,10 @@ class LogTests(_Restarts, SynchronousTestCase):
         return self.open(disk).last
 
     def test_fullDiskAfterFailedSync(self):
-        """A batch that is not on the disk, and cannot be written, ends the start. The next start lacks it."""
+        """
+        If the last batch was never synced and the disk is full, the next start raises L{DiskFailed}. The start after
+        that succeeds, without this batch.
+        """
         disk = FakeDisk("/raft")
         self.write(disk)
         log = self.open(disk)

@@ -79,7 +79,10 @@ class ReadInThreadTests(SynchronousTestCase):
         self.disk.operations.clear()
 
     def test_onlyInThread(self) -> None:
-        """The caller does not touch the disk. It gets the entries although they are deleted meanwhile."""
+        """
+        C{read_entries} returns entries in memory at once, and reads the others only in the worker's thread. The result
+        is complete even if the log is compacted meanwhile, and no file stays open after closing.
+        """
         self.assertEqual(self.successResultOf(self.log_store.read_entries(62, 64)), self.all[61:63])
         read = self.log_store.read_entries(5, 63)
         self.log_store.compact(60)
@@ -260,7 +263,10 @@ class SegmentFileTests(SynchronousTestCase):
         self.assertEqual([e.index for e in contents(open_log(disk))], [51])
 
     def test_compactDuringTruncation(self) -> None:
-        """Compaction only counts entries that are durable in the current log."""
+        """
+        A compaction while truncations are not yet durable keeps the entry that was appended between them, both in the
+        running log and after a restart.
+        """
         disk, _ = written(*[entries(i, 1, size=2000) for i in range(1, 11)], segment_bytes=7000)
         worker = Stepped()
         log = SegmentLog("/log", worker, segment_bytes=7000, files=disk)
@@ -290,7 +296,7 @@ class SegmentFileTests(SynchronousTestCase):
         self.assertEqual(open_log(disk).first, 6)
 
     def test_noPreallocation(self) -> None:
-        """With preallocation, the file has the full length from the beginning."""
+        """A segment file has its full size of 64 KiB as soon as its first entry is written."""
         disk, _ = written(entries(1, 1))
         self.assertEqual(len(disk.names[FIRST].durable), 1 << 16)
 
@@ -362,7 +368,10 @@ class TornTailTests(SynchronousTestCase):
                 self.assertIn(f"offset {BATCHES_FROM if at < middle else middle}", str(error))
 
     def test_flipInEarlierSegment(self) -> None:
-        """In a segment before the newest one, the last batch must be valid, too."""
+        """
+        A flipped bit in the last batch of a segment that is not the newest makes opening the log raise L{Corrupt} with
+        that segment's name.
+        """
         disk, _ = written(*[entries(i, 1, size=2000) for i in range(1, 4)], segment_bytes=7000)
         content = disk.names[FIRST.replace("1", "2")]
         end = BATCHES_FROM + 2100
@@ -376,14 +385,14 @@ class TornTailTests(SynchronousTestCase):
             self.assertIn("000000000002.log", str(error))
 
     def test_missingSegment(self) -> None:
-        """A missing segment in the middle is named."""
+        """If a segment in the middle of the log is missing, opening the log raises L{Corrupt} with the file's name."""
         disk, _ = written(*[entries(i, 1, size=2000) for i in range(1, 6)], segment_bytes=7000)
         del disk.names[FIRST.replace("1", "3")]
         error = self.assertRaises(Corrupt, open_log, disk)
         self.assertIn("000000000003.log: this segment of the log is missing", str(error))
 
     def test_missingNewest(self) -> None:
-        """The newest or only segment is also missed: otherwise the loss of confirmed entries would not be noticed."""
+        """If the newest or only segment is missing, opening the log raises L{Corrupt} with the file's name."""
         for count in (1, 5):
             disk, _ = written(*[entries(i, 1, size=2000) for i in range(1, count + 1)], segment_bytes=7000)
             newest = segments(disk)[-1]
@@ -392,7 +401,10 @@ class TornTailTests(SynchronousTestCase):
             self.assertIn(f"{newest}: the newest segment of the log is missing", str(error))
 
     def test_noteOfFormerRelease(self) -> None:
-        """A log without a note, or with an older or damaged one, is opened, and then has the right one."""
+        """
+        If the file C{newest}, which names the newest segment, is missing, outdated or damaged, the log opens with all
+        its entries and writes that file again.
+        """
         disk, _ = written(*[entries(i, 1, size=2000) for i in range(1, 6)], segment_bytes=7000)
         right = bytes(disk.names[NOTE].shown)
         for former in (None, right.replace(b"5.log", b"4.log"), b"", b"rubbish"):
@@ -404,14 +416,20 @@ class TornTailTests(SynchronousTestCase):
             self.assertEqual(bytes(disk.names[NOTE].shown), right)
 
     def test_fullDisk(self) -> None:
-        """Without space for the note, the log continues to work."""
+        """
+        The log opens even if the file C{newest}, which names the newest segment, is missing and cannot be written for
+        lack of space.
+        """
         disk, _ = written(entries(1, 1))
         del disk.names[NOTE]
         disk.fail("write", errno.ENOSPC, path=".new")
         self.assertEqual(open_log(disk).last, 1)
 
     def test_flipWhileRunning(self) -> None:
-        """An entry that was changed on the disk is not returned."""
+        """
+        Reading an entry that was damaged on the disk after the log was opened raises L{Corrupt} with the file and the
+        offset.
+        """
         disk, _ = written(entries(1, 3, size=500), entries(4, 1))
         log = open_log(disk, tail_bytes_max=0)
         disk.names[FIRST].shown[BATCHES_FROM + 700] ^= 1
@@ -419,7 +437,10 @@ class TornTailTests(SynchronousTestCase):
         self.assertIn(f"{FIRST}: damaged at offset ", str(error))
 
     def test_valuesThatLookLikeBatches(self) -> None:
-        """A value that contains a copy of the log's own bytes does not count as a batch after a damaged one."""
+        """
+        A damaged last batch is truncated even if its value contains copies of valid batches, which could be mistaken
+        for later ones.
+        """
         disk, (_, end) = written(entries(1, 3), entries(4, 2))
         copy = bytes(disk.names[FIRST].durable[BATCHES_FROM:end])
         log = open_log(disk)
@@ -470,7 +491,10 @@ class DiskFullTests(SynchronousTestCase):
         self.assertEqual(open_log(disk).term(4), 2)
 
     def test_reserve(self) -> None:
-        """The end of a segment is only for elections, also after a restart. With space, the log continues as usual."""
+        """
+        On a full disk, only C{append_reserved} may use the space at the end of a segment, also after a restart. A batch
+        that also has an ordinary entry, or exceeds that space, is refused. With free space, C{append} works again.
+        """
         disk, _ = written(entries(1, 1, size=57_000))
         disk.fail("allocate", errno.ENOSPC)
         for term in (2, 3):
@@ -490,7 +514,10 @@ class DiskFullTests(SynchronousTestCase):
         self.assertEqual([entry.term for entry in contents(open_log(disk))], [1, 2, 3, 5])
 
     def test_reserveWithLimitOfFileSize(self) -> None:
-        """If a segment refuses writes although it is preallocated, elections get a small one, which takes no others."""
+        """
+        If a limit on file sizes prevents writing to the current segment, C{append_reserved} writes to a new small
+        segment, while ordinary appends are still refused.
+        """
         disk, _ = written(entries(1, 1))
         log, allocate = open_log(disk), disk.allocate
 
@@ -557,7 +584,7 @@ class DiskFullTests(SynchronousTestCase):
         self.assertEqual(open_log(disk).last, 5)
 
     def test_quota(self) -> None:
-        """An exceeded quota counts as a full disk."""
+        """If a write exceeds the disk quota, the sync fails with L{DiskFull}."""
         disk, _ = written(entries(1, 1))
         log = open_log(disk)
         disk.fail("write", errno.EDQUOT)
@@ -600,7 +627,7 @@ class DiskFailedTests(SynchronousTestCase):
             self.successResultOf(log.close())
 
     def test_failedWrite(self) -> None:
-        """A failed write with another reason than space counts as a failed disk."""
+        """If a write has an I/O error, the sync fails with L{DiskFailed}."""
         disk, _ = written(entries(1, 2))
         log = open_log(disk)
         disk.fail("write", errno.EIO)
@@ -608,7 +635,7 @@ class DiskFailedTests(SynchronousTestCase):
         refusal(self, log.sync(), DiskFailed)
 
     def test_failedRename(self) -> None:
-        """If a new segment cannot be renamed, this counts as a failed disk."""
+        """If renaming a new segment or syncing its directory has an I/O error, the sync fails with L{DiskFailed}."""
         for operation in ("rename", "sync_directory"):
             disk = FakeDisk("/log")
             log = open_log(disk)
@@ -624,7 +651,7 @@ class DiskFailedTests(SynchronousTestCase):
         self.assertIn(FIRST, str(error))
 
     def test_mistakeInThread(self) -> None:
-        """Any other exception in the thread stops the log, so that it does not hang."""
+        """An unexpected exception in a disk operation is logged, and makes the sync fail with L{DiskFailed}."""
         disk = FakeDisk("/log")
         log = open_log(disk)
 

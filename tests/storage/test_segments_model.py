@@ -144,7 +144,10 @@ class ModelTests(SynchronousTestCase):
     @settings(phases=SEEDS)
     @given(st.integers(0, 2**64))
     def test_anyOperations(self, seed: int) -> None:
-        """Operations, full disks and clean restarts."""
+        """
+        During random operations and full disks, the log has the same entries as a list that models it. After a clean
+        restart, it has all that was synced.
+        """
         rng = Random(seed)
         model = Model(FakeDisk("/log"), rng)
         for _ in range(4):
@@ -162,7 +165,10 @@ class ModelTests(SynchronousTestCase):
     @settings(phases=SEEDS)
     @given(st.integers(0, 2**64), st.sampled_from([1, 16, 512]))
     def test_crashAnywhere(self, seed: int, sector: int) -> None:
-        """A crash between any two disk operations loses only unsynced sectors."""
+        """
+        After a crash at a random disk operation, the log has its last synced content, or that after one of the later
+        changes.
+        """
         rng = Random(seed)
         model = Model(FakeDisk("/log"), rng)
         for _ in range(4):
@@ -178,7 +184,10 @@ class ModelTests(SynchronousTestCase):
 
     @slow
     def test_crashAtEveryOperation(self) -> None:
-        """One long sequence, with a crash before each of its disk operations."""
+        """
+        After a crash at each disk operation of one long sequence of appends, truncations, compactions and resets, the
+        log has its last synced content or a later one.
+        """
         story = ["append", "sync", "step"] * 8 + ["truncate", "append", "sync", "step", "compact", "step", "step"] * 4
         story += ["reset", "append", "sync", "step", "step", "append", "sync", "step"] * 2
         number = 0

@@ -85,7 +85,7 @@ class ArchiveTests(SynchronousTestCase):
             self.assertEqual(*(sorted(one["SHA256SUMS"][1].splitlines()) for one in (theirs, ours)))
 
     def test_anyPieces(self) -> None:
-        """The size of the pieces does not matter."""
+        """An archive gives the same metadata and state whether it is read byte by byte, in larger pieces or at once."""
         data = archive()
         for piece in (1, 7, 512, len(data)):
             self.assertEqual(read(data, piece), (META, STATE))
@@ -101,12 +101,12 @@ class ArchiveTests(SynchronousTestCase):
         self.assertEqual(read(tar(members[::-1])), (META, STATE))
 
     def test_emptyState(self) -> None:
-        """An empty state."""
+        """An archive with an empty state is written and read back unchanged."""
         meta = SnapshotMeta(id="2-3-4")
         self.assertEqual(read(archive(meta, b"")), (meta, b""))
 
     def test_largeState(self) -> None:
-        """A large state is streamed."""
+        """A state of 6 MiB is written as an archive in more than 10 pieces, and is read back unchanged."""
         state = Random(1).randbytes(3 << 20) + bytes(3 << 20)
         meta = SnapshotMeta(id="2-3-4", size=len(state))
         pieces = list(write_archive(meta, BytesIO(state), 0))
@@ -129,7 +129,10 @@ class BadArchiveTests(SynchronousTestCase):
             self.assertIn(text, str(error))
 
     def test_faults(self) -> None:
-        """Missing, unknown, duplicate or invalid members; wrong checksums."""
+        """
+        An archive with a missing, unknown, duplicate or invalid member, or with a wrong checksum, is refused with an
+        error that names the fault.
+        """
         meta, state, check = ("meta.json", LINE), ("state.bin", STATE), ("SHA256SUMS", SUMS)
         for members, text in [
             ([], "meta.json is missing"),

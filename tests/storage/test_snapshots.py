@@ -36,7 +36,7 @@ class CRC64Tests(SynchronousTestCase):
     """Both implementations of the checksum match its definition."""
 
     def test_check(self) -> None:
-        """The check value of the standard."""
+        """The tests' reference function C{plain_crc64} gives the standard check value of CRC-64 for C{123456789}."""
         self.assertEqual(plain_crc64(b"123456789").hex(), "995dc9bbdf1939fa")
 
     @given(st.lists(st.binary(max_size=300), max_size=4))
@@ -54,7 +54,7 @@ class MetaTests(SynchronousTestCase):
     """meta.json."""
 
     def test_asConsulWritesIt(self) -> None:
-        """One line with Consul's names; the CRC is in base64."""
+        """A snapshot's metadata is encoded as one line of JSON with Consul's field names, and the CRC in base64."""
         line = encode_meta(SnapshotMeta(id="2-3-4", index=3, term=2, size=5, crc=bytes(range(8))))
         self.assertEqual(
             line,
@@ -105,13 +105,16 @@ class SetAsideTests(SynchronousTestCase):
         return [meta.index for meta in store.list()]
 
     def test_older(self) -> None:
-        """An older snapshot is not needed."""
+        """A damaged older snapshot is set aside if the newest snapshot is intact. Intact snapshots all remain."""
         self.assertEqual(self.start(set(), range(0)), [8, 5])
         self.assertEqual(self.start({5}, range(0)), [8])
         self.assertEqual(self.start({5}, range(9, 12)), [8])
 
     def test_inLog(self) -> None:
-        """The newest is not needed if the log has its entries."""
+        """
+        Damaged snapshots, including the newest, are set aside if the log still has all the entries that they cover
+        beyond the last intact snapshot.
+        """
         for name in ("meta.json", "state.bin"):
             self.assertEqual(self.start({8}, range(6, 9), name), [5])
             self.assertEqual(self.start({5, 8}, range(1, 9), name), [])
@@ -150,7 +153,9 @@ class SnapshotFaultTests(SynchronousTestCase):
                 content.shown[at] ^= 1 << at % 8
 
     def test_missingParts(self) -> None:
-        """A snapshot with a missing file is not ignored."""
+        """
+        Opening a snapshot without its C{meta.json} or C{state.bin} raises L{Corrupt} with the name of the missing file.
+        """
         for name in ("meta.json", "state.bin"):
             disk = FakeDisk("/snapshots")
             meta = save(new_store(disk), 7)
@@ -159,7 +164,7 @@ class SnapshotFaultTests(SynchronousTestCase):
             self.assertIn(name, str(error))
 
     def test_consulsOwn(self) -> None:
-        """A directory of Consul, which has no checksums of this program, can be read."""
+        """A snapshot directory without C{SHA256SUMS}, as Consul writes it, can be opened."""
         disk = FakeDisk("/snapshots")
         meta = save(new_store(disk), 7)
         del disk.names[f"/snapshots/{meta.id}/SHA256SUMS"]
@@ -228,7 +233,10 @@ class SnapshotFaultTests(SynchronousTestCase):
         self.assertEqual(disk.list("/snapshots"), [before.id])
 
     def test_finalNameStays(self) -> None:
-        """If such a snapshot cannot lose its final name either, the disk has failed."""
+        """
+        If the sync after a snapshot's rename fails and the rename cannot be undone, finishing the snapshot fails with
+        L{DiskFailed}.
+        """
 
         def fail_after_rename(operation: str, path: str) -> None:
             if operation in ("rename", "sync_directory") and f"/snapshots/{sink.id}" in disk.directories:
@@ -258,7 +266,10 @@ class SnapshotFaultTests(SynchronousTestCase):
         self.assertEqual([meta.index for meta in store.list()], [6, 5, 4])
 
     def test_foreignNames(self) -> None:
-        """Directories with other names are ignored."""
+        """
+        Opening the store deletes the directory of an unfinished snapshot, but neither deletes nor lists a C{.tmp}
+        directory whose name is not that of a snapshot.
+        """
         directory = self.mktemp()
         os.makedirs(os.path.join(directory, "notes.tmp"))
         os.makedirs(os.path.join(directory, "1-2-3.tmp"))

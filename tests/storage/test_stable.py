@@ -32,7 +32,7 @@ class CopyTests(SynchronousTestCase):
 
     @given(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1), st.binary(max_size=VOTE_BYTES_MAX))
     def test_roundTrip(self, generation: int, term: int, name: bytes) -> None:
-        """A vote is decoded again."""
+        """Decoding an encoded vote gives the same generation, term and name, even if the name is not valid UTF-8."""
         vote = Vote(generation, term, name.decode("utf-8", "surrogateescape"))
         self.assertEqual(decode_copy(encode_copy(vote)), vote)
 
@@ -45,7 +45,7 @@ class CopyTests(SynchronousTestCase):
 
     @given(st.binary(max_size=2 * COPY_BYTES))
     def test_anyBytes(self, data: bytes) -> None:
-        """Any bytes are reported as damaged, without another exception."""
+        """C{decode_copy} returns C{None} for arbitrary bytes, and raises no exception."""
         self.assertIsNone(decode_copy(data))
 
     def test_tooLong(self) -> None:
@@ -143,7 +143,10 @@ class StableFaultTests(SynchronousTestCase):
             self.assertEqual(StableStore(PATH, files=disk).load(), (3, "c"))
 
     def test_firstStoreWithoutRoom(self) -> None:
-        """If the first store fails, the file counts as new."""
+        """
+        If the very first vote cannot be stored because the disk is full, loading gives term 0 and no vote. With free
+        space, storing works.
+        """
         disk = FakeDisk("/raft")
         store = StableStore(PATH, files=disk)
         disk.room = 10

@@ -47,7 +47,8 @@ class SuspicionTests(SynchronousTestCase):
 
     def test_confirmed(self) -> None:
         """
-        Each new confirmation shortens it, down to the minimum; repeated ones and the first suspicion do not count.
+        Each confirmation from a new member moves a suspicion's deadline earlier, down to the minimum. Confirmations are
+        ignored if they are repeated, come from the member that raised the suspicion, or exceed the expected number.
         """
         suspicion = Suspicion("a", 2, 4.0, 24.0, now=100.0)
         self.assertEqual(suspicion.deadline, 124.0)
@@ -60,7 +61,9 @@ class SuspicionTests(SynchronousTestCase):
         self.assertFalse(suspicion.confirm("d"))
 
     def test_nobodyToConfirm(self) -> None:
-        """In a pool that is too small for confirmations, it has the minimum from the start."""
+        """
+        A suspicion that expects no confirmations has the minimum timeout from the start, and ignores a confirmation.
+        """
         suspicion = Suspicion("a", 0, 4.0, 24.0, now=0.0)
         self.assertEqual(suspicion.deadline, 4.0)
         self.assertFalse(suspicion.confirm("b"))
@@ -80,7 +83,7 @@ class AwarenessTests(SynchronousTestCase):
         self.assertEqual(awareness.score, 6)
 
     def test_off(self) -> None:
-        """A multiplier of 1 disables it."""
+        """With a maximum multiplier of 1, L{Awareness} does not extend timeouts, however bad the node's health is."""
         awareness = Awareness(1)
         awareness.change(5)
         self.assertEqual(awareness.scale_timeout(2.0), 2.0)
@@ -157,7 +160,10 @@ class PermutationTests(SynchronousTestCase):
 
     @slow
     def test_spread(self) -> None:
-        """Each number is first, and last, about equally often."""
+        """
+        In random probe orders, each member's number comes first, and last, about equally often: between 120 and 290
+        times where 200 are expected.
+        """
         random = Random(3)
         for size in (5, 16, 33):
             first, last = Counter[int](), Counter[int]()

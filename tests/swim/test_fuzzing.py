@@ -25,7 +25,10 @@ class FuzzingTests(SynchronousTestCase):
 
     @slow
     def test_packets(self) -> None:
-        """Only declared exceptions occur, and every decoder is reached."""
+        """
+        Handling 4,000 fuzzed inputs logs no error. Each decoder accepts some of them, and the main decoders also refuse
+        some.
+        """
         random = Random(1)
         targets = [Target(random, secret=secret) for secret in (False, True)]
         with census() as counts:
@@ -70,14 +73,14 @@ class BoundTests(SynchronousTestCase):
         self.target.packet(self.target.wrapping.seal(message))
 
     def test_members(self) -> None:
-        """The number of members is limited."""
+        """A node that is told about 40 new members stores no more than C{MEMBERS_MAX}, which is 20 here."""
         self.patch(membership_state, "MEMBERS_MAX", 20)
         for number in range(40):
             self.hear(write_message(Alive(addr=bytes(4), incarnation=1, node=f"made-up-{number}", port=1, vsn=VSN)))
         self.assertEqual(len(self.core.swim.members), 20)
 
     def test_suspicions(self) -> None:
-        """A member that is suspected and refutes it again and again has only one timer."""
+        """Almost 200 suspicions of one member, each of them refuted, leave fewer than 10 additional timers."""
         alarms = self.core.swim.alarms._heap
         before = len(alarms)
         for number in range(2, 200):
@@ -87,7 +90,10 @@ class BoundTests(SynchronousTestCase):
         self.assertLess(len(alarms) - before, 10)
 
     def test_places(self) -> None:
-        """A packet for an invalid address is dropped without other effects."""
+        """
+        Queries and relayed messages with invalid destination addresses log no error, and the node still sends packets
+        afterwards.
+        """
         sent = Query(addr=bytes(4), flags=1, id=1, l_time=5, name="who", port=0, source_node="peer-1")
         for query in (sent, Query(addr=bytes(15) + b"\1", flags=1, id=2, l_time=5, name="who", port=1)):
             self.hear(write_message(User(payload=write(query))))
@@ -119,7 +125,10 @@ class BoundTests(SynchronousTestCase):
         self.assertNotIn("big", str(self.core.state()))
 
     def test_queues(self) -> None:
-        """A flood of events is pruned immediately, not with the next periodic check."""
+        """
+        During a flood of user events, their broadcast queue is cut to at most twice C{queue_min} without waiting for a
+        timer.
+        """
         most = self.core.settings.queue_min
         for number in range(2 * most + 50):
             event = UserEventMessage(l_time=1 + number // 400, name=str(number), payload=b"")
@@ -127,7 +136,7 @@ class BoundTests(SynchronousTestCase):
         self.assertLessEqual(len(self.core.queues[2]), 2 * most)
 
     def test_keys(self) -> None:
-        """The number of keys in a keyring is limited."""
+        """A keyring with C{KEYS_MAX} keys refuses a new key, but still accepts a key that it already has."""
         ring = Keyring([number.to_bytes(16, "big") for number in range(KEYS_MAX)])
         self.assertRaises(BadKey, ring.install, bytes(24))
         ring.install(bytes(16))

@@ -14,7 +14,10 @@ class KeyringTests(SynchronousTestCase):
     """Source: docs/internals/wire/gossip.md, section 2.2."""
 
     def test_recorded(self) -> None:
-        """Both versions are decrypted; the newer one is encrypted to the same bytes."""
+        """
+        Recorded messages of both encryption versions are decrypted, but only with the right key and associated data.
+        Encrypting with version 1 gives the recorded bytes.
+        """
         seen = set()
         for vector in vectors.load("memberlist"):
             if not vector["name"].startswith("encrypted-"):
