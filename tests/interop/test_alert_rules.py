@@ -144,18 +144,19 @@ def group(name: str, changed: Series, **expected: object) -> dict[str, object]:
 
 class AlertRulesTests(SynchronousTestCase):
     def test_everyRuleHasFault(self) -> None:
-        """Each rule is tested, and each job has a rule."""
+        """The alerts in the rules file are exactly those that the entries of C{FAULTS} expect."""
         groups = yaml.safe_load(RULES.read_text(encoding="utf-8"))["groups"]
         rules = {rule["alert"] for one in groups for rule in one["rules"]}
         self.assertEqual(rules, {alert for _, alerts in FAULTS.values() for alert in alerts.split()})
 
     def test_faults(self) -> None:
+        """For each set of faulty metrics in C{FAULTS}, the expected Prometheus alerts fire."""
         assert_rule_tests_pass(
             self, [group(name, changed, promql_expr_test=firing(alerts)) for name, (changed, alerts) in FAULTS.items()]
         )
 
     def test_summary(self) -> None:
-        """The alert of a job names it, its subject and its agent."""
+        """The alert for a failing peering job names the job, the peer and the agent in its summary."""
         labels = {"job": "consul", "instance": "s1", "area": "peers", "name": "peering", "subject": "eu"}
         alert = {
             "exp_labels": {**labels, "severity": "warning"},

@@ -46,15 +46,19 @@ class BasicsTests(PageTestCase):
         self.run_examples(text, commands)
 
     def test_keys(self):
+        """The examples in C{keys.md} work as shown."""
         self.run_with_own_rules("keys.md", 11)
 
     def test_sessions(self):
+        """The examples in C{sessions.md} work as shown."""
         self.run_with_own_rules("sessions.md", 6)
 
     def test_tokens(self):
+        """The examples in the manual's section "Give a program a token" work as shown."""
         self.exported["CONSUL_HTTP_TOKEN"] = MANAGEMENT
         self.run_examples(self.page.read_text().partition("## Give a program a token")[2].partition("\n## ")[0], 8)
 
     def test_balancing(self):
+        """The example in C{docs/mesh/traffic.md} works as shown."""
         self.exported["CONSUL_HTTP_TOKEN"] = MANAGEMENT
         self.assertEqual(self.follow((ROOT / "docs" / "mesh" / "traffic.md").read_text()), 1)

@@ -59,7 +59,7 @@ class TourTests(PageTestCase):
             super().check(command, wanted, ids)
 
     def test_tour(self) -> None:
-        """README's first commands, and then those up to the datacenter, write what the pages show."""
+        """The first commands of the README and the single-agent part of the tour print what those pages show."""
         self.assertEqual(self.follow((ROOT / "README.md").read_text().partition("\n## ")[0]), 3)
         tour = PAGE.read_text().partition(DATACENTER)[0]
         self.assertGreater(self.follow(tour.partition(SECURED)[0]), 8)

@@ -39,7 +39,10 @@ class DigTests(DiscoveryTestCase):
         return "\n".join(self.dig(*arguments))
 
     def test_names(self) -> None:
-        """Each kind of name, in every form."""
+        """
+        dig resolves service, tag, node and address names, with or without a datacenter and in any case. An unknown
+        service or datacenter gives no address.
+        """
         both = ["10.0.0.2", "127.0.0.1"]
         for name, wanted in {
             "web.service.consul": both,
@@ -59,7 +62,7 @@ class DigTests(DiscoveryTestCase):
             self.assertEqual(self.short(name), wanted, name)
 
     def test_types(self) -> None:
-        """Each type of record."""
+        """dig gets the expected records for SRV, AAAA, A, TXT, ANY, PTR, NS and SOA queries."""
         srv = ["1 1 8001 7f000001.addr.dc1.consul.", "1 2 8002 0a000002.addr.dc1.consul."]
         for arguments, wanted in (
             (("web.service.consul", "SRV"), srv),
@@ -79,7 +82,10 @@ class DigTests(DiscoveryTestCase):
         self.assertRegex(self.short("consul", "SOA")[0], r"^ns\.consul\. hostmaster\.consul\. \d+ 3600 600 86400 0$")
 
     def test_whatIsNotThere(self) -> None:
-        """Missing names, missing types and foreign zones. The SOA record has the time for which this may be cached."""
+        """
+        An unknown name gets NXDOMAIN with an SOA record, a missing record type NOERROR, a foreign zone REFUSED, and a
+        NOTIFY message NOTIMP.
+        """
         nothing = self.whole("none.service.consul")
         self.assertIn("status: NXDOMAIN", nothing)
         self.assertRegex(nothing, r"consul\.\t+0\tIN\tSOA")
@@ -99,7 +105,9 @@ class DigTests(DiscoveryTestCase):
         self.assertIn("ANSWER: 60,", large)
 
     def test_options(self) -> None:
-        """Cookies, a client's subnet, the DO bit, an unknown version: what is not understood is passed over."""
+        """
+        dig gets the same address whichever flags and EDNS options it sends, and the answer is marked as authoritative.
+        """
         for options in (
             ["+cookie"],
             ["+subnet=10.0.0.0/8"],
@@ -114,7 +122,9 @@ class DigTests(DiscoveryTestCase):
         self.assertIn("flags: qr aa rd", self.whole("db.node.consul"))
 
     def test_health(self) -> None:
-        """A critical instance is not in the answer until it passes again."""
+        """
+        DNS answers leave out an instance while it is critical, and all of a node's instances during its maintenance.
+        """
         for status, wanted in (
             ("critical", ["10.0.0.2"]),
             ("passing", ["10.0.0.2", "127.0.0.1"]),

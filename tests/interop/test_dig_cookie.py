@@ -14,7 +14,7 @@ from tests.dns.listening import ListeningTestCase
 class CookieTests(ListeningTestCase):
     @inlineCallbacks
     def test_dig(self) -> Any:
-        """dig, with its cookie, is answered with the same."""
+        """dig, which sends an EDNS cookie by default, gets a service's SRV record and its node's address."""
         dig = shutil.which("dig")
         if dig is None:
             self.skipTest("dig is not installed (Debian: bind9-dnsutils)")

@@ -85,7 +85,10 @@ class IsolatedForwardingTests(SynchronousTestCase):
     """Runs L{ForwardingTests} in a network namespace."""
 
     def test_recipes(self) -> None:
-        """All three recipes work. A new one needs a test."""
+        """
+        The documented DNS forwarding recipes pass C{ForwardingTests}. The test fails if there are no longer exactly
+        three.
+        """
         needs("dig", "dnsmasq", "unbound")
         if not RESOLVED.is_dir():
             raise SkipTest("systemd-resolved is not unpacked: script/debian-packages")

@@ -145,7 +145,10 @@ class LockTests(ProcessTestCase):
         self.project = Project(self)
 
     def test_lock(self) -> None:
-        """Two changes exclude each other, also after the leader failed. The lock of a killed one can be removed."""
+        """
+        A second C{apply} cannot get the state lock while the first runs, even after our leader is killed. Once the
+        first is killed, C{force-unlock} lets another succeed.
+        """
         leader = self.cluster.wait_for_leader()
         follower = next(server for server in self.cluster.servers if server is not leader)
         self.project.keep_state(f"{follower.host}:{HTTP_PORT}")

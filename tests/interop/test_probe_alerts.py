@@ -43,7 +43,7 @@ class AlertTests(ProbeTestCase):
         assert_rule_tests_pass(self, [self.scrape("healthy", "")])
 
     def test_failedProbes(self):
-        """An alert fires for each probe, without a viewer of the doctor."""
+        """The alerts for failed signing, hanging disks and a cut-off leader fire, although nobody runs the doctor."""
         cluster = self.start(configuration=TELEMETRY)
         self.patch(BuiltinCA, "vouch", refuse)
         self.hang(self.followers[0])
@@ -58,6 +58,10 @@ class AlertTests(ProbeTestCase):
         assert_rule_tests_pass(self, groups)
 
     def test_failedDatacenter(self):
+        """
+        One alert fires when two datacenters each consider themselves primary, and another when the other datacenter
+        falls silent.
+        """
         cluster = self.cluster = MemoryCluster(1, datacenters=("dc1", "dc2"), configuration=TELEMETRY)
         self.addCleanup(cluster.stop)
         for server in cluster.servers:

@@ -77,7 +77,8 @@ class PrometheusTests(DiscoveryTestCase):
 
     def test_targetsFollow(self) -> None:
         """
-        Targets have the tag and pass. They follow registrations and health, and have the labels of their instances.
+        Prometheus discovers the passing instances that have its tag, with their labels, and its targets follow changes
+        of registrations and health.
         """
 
         def look() -> set[tuple[str, ...]]:

@@ -27,7 +27,9 @@ class KVTests(ClientTestCase):
         self.assertIsNone(kv.get(key)[1])
 
     def test_values(self) -> None:
-        """Empty, missing and binary values, and keys beyond ASCII."""
+        """
+        Empty, binary and 512 KiB values, and keys with non-ASCII or URL characters, are read back as they were written.
+        """
         kv = self.client.kv
         for name, value, found in (
             ("none", None, None),
@@ -68,7 +70,10 @@ class KVTests(ClientTestCase):
         self.assertIsNone(kv.get(key)[1])
 
     def test_trees(self) -> None:
-        """Keys below a prefix, in order: entries, names, names up to a separator; and all deleted together."""
+        """
+        The keys below a prefix are listed in order as entries, as names, or as names cut at a separator. A recursive
+        delete removes only the keys below its prefix.
+        """
         kv = self.client.kv
         for name in ("b/2", "b/1", "a", "c/d/e"):
             kv.put(self.key(name), name)
@@ -111,7 +116,10 @@ class KVTests(ClientTestCase):
         self.assertGreater(int(later), int(index))
 
     def test_blockingOnNothing(self) -> None:
-        """A read of a key that does not exist returns when it is created; one of a tree when it is deleted from."""
+        """
+        A blocking read of a missing key returns when the key is created, and one of a prefix when a key below it is
+        deleted.
+        """
         index, _ = self.client.kv.get(self.key("a"))
         call = InThread(lambda: self.client.kv.get(self.key("a"), index=index, wait="60s"))
         self.other.kv.put(self.key("a"), "new")
@@ -133,7 +141,10 @@ class SessionTests(ClientTestCase):
     """C{client.session}, and the locks that sessions hold."""
 
     def test_life(self) -> None:
-        """A session is created, shown in all three ways, and destroyed."""
+        """
+        A session is created with default settings, found by ID, in the list and by node, and destroyed. A second
+        destroy also succeeds.
+        """
         session = self.client.session
         id = session.create(name="deploy")
         _, info = session.info(id)
@@ -255,7 +266,10 @@ class TxnTests(ClientTestCase):
         self.assertEqual(self.client.kv.get(self.key("b"))[1]["Flags"], 7)
 
     def test_orNotAtAll(self) -> None:
-        """If one is impossible, none happens; py-consul raises, with the reasons."""
+        """
+        If one operation of a transaction fails, none is applied, and py-consul raises an error with status 409 and the
+        reason.
+        """
         self.client.kv.put(self.key("a"), "old")
         with self.assertRaises(consul.exceptions.ClientError) as caught:
             self.client.txn.put([self.operation("set", "a", "new"), self.operation("get", "none")])
@@ -264,7 +278,10 @@ class TxnTests(ClientTestCase):
         self.assertEqual(self.client.kv.get(self.key("a"))[1]["Value"], b"old")
 
     def test_locksAndVersions(self) -> None:
-        """Check-and-set, locks and checks of them, in transactions."""
+        """
+        Transactions can lock and unlock keys and check sessions and indexes. A C{delete-cas} with a stale index is
+        refused.
+        """
         id = self.client.session.create(lock_delay=0)
         self.client.txn.put([self.operation("lock", "a", "mine", Session=id), self.operation("cas", "b", "1", Index=0)])
         index = self.client.kv.get(self.key("b"))[1]["ModifyIndex"]
@@ -283,7 +300,7 @@ class TxnTests(ClientTestCase):
             self.client.txn.put([self.operation("delete-cas", "a", Index=1)])
 
     def test_readOnly(self) -> None:
-        """A transaction that only reads."""
+        """A transaction with a single C{get} returns one result."""
         self.client.kv.put(self.key("a"), "x")
         self.assertEqual(len(self.client.txn.put([self.operation("get", "a")])["Results"]), 1)
 
@@ -292,13 +309,13 @@ class ServerTests(ClientTestCase):
     """C{client.status}, C{agent}, C{catalog}, C{health}, C{operator} and C{snapshot}."""
 
     def test_status(self) -> None:
-        """A lone server leads itself."""
+        """A single server reports itself as the leader and as the only peer."""
         leader = self.client.status.leader()
         self.assertRegex(leader, r"127\.[0-9.]+:8300")
         self.assertEqual(self.client.status.peers(), [leader])
 
     def test_self(self) -> None:
-        """The agent's information about itself and its members."""
+        """The agent reports its datacenter, name and server role, and lists itself as the only member."""
         config = self.client.agent.self()["Config"]
         self.assertEqual((config["Datacenter"], config["NodeName"], config["Server"]), ("dc1", "one", True))
         self.assertEqual([member["Name"] for member in self.client.agent.members()], ["one"])
@@ -342,12 +359,12 @@ class ServerTests(ClientTestCase):
         self.client.catalog.deregister("one", check_id=self.prefix)
 
     def test_raftConfiguration(self) -> None:
-        """The group is this server."""
+        """The Raft configuration lists only this server, as leader and voter."""
         (server,) = self.client.operator.raft_config()["Servers"]
         self.assertEqual((server["Node"], server["Leader"], server["Voter"]), ("one", True, True))
 
     def test_snapshot(self) -> None:
-        """The state is saved, changed, and put back."""
+        """Restoring a snapshot undoes later writes. A truncated snapshot is refused and changes nothing."""
         self.client.kv.put(self.key("a"), "before")
         archive = self.client.snapshot.save()
         self.client.kv.put(self.key("a"), "after")

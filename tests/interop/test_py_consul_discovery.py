@@ -93,7 +93,10 @@ class AgentTests(DiscoveryTestCase):
         self.assertIsNone(self.client.agent.service_definition(id))
 
     def test_replacedChecks(self) -> None:
-        """A service is registered again, with other checks or beside those it has."""
+        """
+        Registering a service again adds its new check to the existing ones, or replaces them with
+        C{replace_existing_checks}.
+        """
         ttl = consul.Check.ttl("10m")
         id = self.run_service(
             check={**ttl, "CheckID": f"{self.name}-a"}, extra_checks=[{**ttl, "CheckID": f"{self.name}-b"}]
@@ -183,7 +186,9 @@ class AgentTests(DiscoveryTestCase):
         self.healthy({id}, passing=True)
 
     def test_itself(self) -> None:
-        """Itself, its members, its metrics, in both forms; it reads its configuration again."""
+        """
+        The agent reports its name, its members and its metrics, and accepts a request to reload its configuration.
+        """
         agent = self.client.agent
         self.assertEqual(agent.self()["Member"]["Name"], "one")
         self.assertEqual([one["Name"] for one in agent.members()], ["one"])
@@ -195,7 +200,9 @@ class CatalogTests(DiscoveryTestCase):
     """C{client.catalog}"""
 
     def test_services(self) -> None:
-        """The instances of a service by tag, metadata and filter, on their nodes."""
+        """
+        The catalog lists a service's instances, services and nodes, and selects them by tag, node metadata or filter.
+        """
         catalog = self.client.catalog
         for number, tags in enumerate((["a"], ["a", "b"], [])):
             self.node(
@@ -223,7 +230,10 @@ class CatalogTests(DiscoveryTestCase):
             self.assertEqual(len(catalog.service(self.name, consistency=consistency)[1]), 3)
 
     def test_blocking(self) -> None:
-        """Waiting for one service is not ended by another, nor for one node."""
+        """
+        Blocking queries for a service and for its node ignore another node's registration, and return when that service
+        changes.
+        """
         catalog = self.client.catalog
         name = self.node(service={"Service": self.name, "Port": 1})
         index, _ = catalog.service(self.name)
@@ -267,7 +277,9 @@ class HealthTests(DiscoveryTestCase):
             )
 
     def test_service(self) -> None:
-        """Instances by health, tags, metadata and filter, with their node and checks."""
+        """
+        C{health.service} selects instances by health, tags, node metadata or filter, and returns their node and checks.
+        """
         health = self.client.health
 
         def ids(**more: Any) -> list[str]:
@@ -284,7 +296,7 @@ class HealthTests(DiscoveryTestCase):
         self.assertEqual((first["Node"]["Node"], first["Checks"][0]["Status"]), (f"{self.name}-0", "passing"))
 
     def test_checks(self) -> None:
-        """Checks of a service, of a node, and in a state."""
+        """The health API lists the checks of a service, those of a node, and those with a given status."""
         health = self.client.health
         self.assertEqual([one["CheckID"] for one in health.checks(self.name)[1]], ["c0", "c1", "c2"])
         self.assertEqual([one["CheckID"] for one in health.checks(self.name, node_meta={"number": "1"})[1]], ["c1"])

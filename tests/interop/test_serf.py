@@ -208,7 +208,10 @@ class SerfTests(TestCase):
 
     @inlineCallbacks
     def test_plain(self) -> Any:
-        """Members, events, queries, tags, coordinates; leaving and failing, on both sides."""
+        """
+        Serf's agents and ours work together in an unencrypted pool. Serf measures the round-trip time to ours and sees
+        ours fail and leave, and ours see a Serf agent leave.
+        """
         yield self.everything(None)
         one, two = self.pools
         first, second = (log.popen.args[3].split("=")[1].split(":")[0] for log in self.logs)  # type: ignore[index]
@@ -228,7 +231,10 @@ class SerfTests(TestCase):
 
     @inlineCallbacks
     def test_killed(self) -> Any:
-        """A C{serf} that is killed has failed; forced to leave by the other side, it has left."""
+        """
+        Our node sees a killed C{serf} agent as failed. After it forces that agent to leave, our other node sees it as
+        left.
+        """
         first = yield self.peer("s1")
         one = yield self.ours("tx1", first)
         yield self.ours("tx2", first)

@@ -18,7 +18,7 @@ from txconsul.cli import completion
 
 class EnvTests(EnvTestCase):
     def test_fish(self):
-        """Fish reads both forms."""
+        """The fish shell reads the printed environment settings correctly, with and without C{-shell=fish}."""
         needs("fish")
         self.assert_quoted("fish", more=())
         self.assert_quoted("fish", ["-shell=fish"], more=())
@@ -26,7 +26,10 @@ class EnvTests(EnvTestCase):
 
 class CompletionTests(SynchronousTestCase):
     def test_bash(self) -> None:
-        """Bash reads the line, and the program that it names answers."""
+        """
+        After C{-autocomplete-install}, the completion command in C{.bashrc} completes "txconsul catalog d" to
+        "datacenters".
+        """
         needs("bash")
         home = Path(self.mktemp()).absolute()
         home.mkdir()

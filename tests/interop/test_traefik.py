@@ -84,7 +84,10 @@ class TraefikTests(DiscoveryTestCase):
         return {self.page() for _ in range(MANY)}
 
     def test_catalog(self) -> None:
-        """Tags are the configuration. Requests reach the healthy instances that allow it, and follow each change."""
+        """
+        Traefik routes requests to the passing or warning instances that have the required tags, and follows changes of
+        health, maintenance and registration.
+        """
         one, two, hidden = (self.site(name) for name in ("one", "two", "hidden"))
         self.follow_catalog(exposedByDefault=False, constraints="Tag(`public`)")
         self.comes(self.pages, {"404"})
@@ -117,7 +120,10 @@ class TraefikTests(DiscoveryTestCase):
         self.comes(self.pages, {"one again", "two"})
 
     def test_mesh(self) -> None:
-        """With certificates of the mesh, it reaches a service through its proxy if an intention allows it."""
+        """
+        Traefik reaches a service through its sidecar proxy with mesh certificates, but only once no intention denies
+        it.
+        """
         mesh = self.own_address()
         sidecar = {"Address": mesh[0], "Port": mesh[1], "Checks": [{"TCP": f"{mesh[0]}:{mesh[1]}", "Interval": "1s"}]}
         rule = {"Kind": "service-intentions", "Name": "web", "Sources": [{"Name": "edge", "Action": "deny"}]}
@@ -132,7 +138,7 @@ class TraefikTests(DiscoveryTestCase):
         self.comes(self.page, "one")
 
     def test_keys(self) -> None:
-        """The key-value store is the configuration, and each change has its effect."""
+        """Traefik reads its routes from the key-value store, and follows each write and deletion."""
         one, two = self.site("one"), self.site("two")
         self.run_traefik(consul={"endpoints": [self.http], "rootKey": "edge"})
         self.comes(self.pages, {"404"})

@@ -49,7 +49,10 @@ class ContractTests(CAProviderContract, TestCase):
         return ReactorNetwork(global_reactor())
 
     async def test_names(self) -> None:
-        """All kinds of names are signed. The subject of the request is not: it could be the name of a server."""
+        """
+        Vault signs a certificate with all requested DNS, IP and URI names, but drops the request's subject, which could
+        name a server.
+        """
         provider = await self._primary.provider(self.config, await self._create_root(self.config))
         subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "server.dc1.consul")])
         request = x509.CertificateSigningRequestBuilder(subject).sign(key(1), SHA256())
@@ -127,7 +130,10 @@ class ServerTests(SynchronousTestCase):
             verify(pem, certificates)
 
     def test_appRoleInFiles(self) -> None:
-        """A new cluster with the documented file. It logs in again after its token was revoked."""
+        """
+        A server with the documented AppRole configuration signs certificates through Vault, and logs in again after its
+        token is revoked. Its log contains no secret.
+        """
         vault, directory, auth = self.vault, new_directory(), f"auth/{self.prefix}"
         text, policy, _ = self.documented("Set up")
         vault.call("POST", f"sys/{auth}", type="approle")
@@ -144,7 +150,10 @@ class ServerTests(SynchronousTestCase):
         self.assertNotRegex(self.server.log, rf"{secret}|hvs\.|(WARN|ERROR).*Vault")
 
     def test_jwtAndKubernetes(self) -> None:
-        """Vault verifies the one with a key, and asks a mock of Kubernetes about the other."""
+        """
+        The server logs in to Vault with the JWT and the Kubernetes auth method, and then signs certificates. A
+        configuration with an unknown role is refused.
+        """
         vault, path = self.vault, new_directory() / "token"
         account = {"namespace": "mesh", "serviceaccount": {"name": "server", "uid": "1"}}
         claims = {
@@ -189,7 +198,11 @@ class ServerTests(SynchronousTestCase):
             self.server.process.wait_for(f"Logged in to Vault path=auth/{mount}/login")
 
     def test_externalRoot(self) -> None:
-        """The operator's engines, with the least policy. The root is signed by another authority."""
+        """
+        With Vault engines that the operator manages and the documented minimal policy, the server signs under a root
+        that another authority issued, and replaces its key. A switch to the built-in provider is refused, because Vault
+        refuses to cross-sign.
+        """
         vault, company = self.vault, unique("company")
         for path in (company, self.root_path, self.signer_path):
             vault.call("POST", f"sys/mounts/{path}", type="pki", config={"max_lease_ttl": "20000h"})

@@ -16,7 +16,7 @@ class TreeTests(SynchronousTestCase):
     """Parsed expressions."""
 
     def test_matches(self) -> None:
-        """Every operator, with any spacing around its words."""
+        """Each operator is parsed to its L{Match}, with varying white space around it."""
         for text, expected in (
             ("a == b", Match(("a",), Operator.EQUAL, "b")),
             ("a==b", Match(("a",), Operator.EQUAL, "b")),
@@ -33,13 +33,15 @@ class TreeTests(SynchronousTestCase):
             self.assertEqual(parse(text), expected, text)
 
     def test_selectors(self) -> None:
-        """Names, dots, and brackets with both kinds of quotes."""
+        """A selector with dots and with quoted names in brackets is parsed to the tuple of its parts."""
         self.assertEqual(
             parse('a.b_1["c.d"][ `e"` ].f is empty'), Match(("a", "b_1", "c.d", 'e"', "f"), Operator.IS_EMPTY, None)
         )
 
     def test_values(self) -> None:
-        """Words, paths, numbers and quoted strings, with Go's escapes in double quotes."""
+        """
+        A word, a path, a number or a quoted string is parsed as a string value; escapes apply only in double quotes.
+        """
         for written, value in (
             ("word", "word"),
             ("a.b.c", "a.b.c"),
@@ -81,7 +83,7 @@ class MistakeTests(SynchronousTestCase):
         return str(self.assertRaises(BadExpression, parse, text))
 
     def test_expected(self) -> None:
-        """Everything that is expected at the furthest position is listed in order, the end last."""
+        """A syntax error gives its position and lists every token that would have been valid there."""
         for text, expected in (
             ("", r'1:1 (0): no match found, expected: "(", "-", "0", "\"", "`", "not", [ \t\r\n], [1-9] or [a-zA-Z]'),
             ("a", r'1:2 (1): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_]'),
@@ -115,7 +117,10 @@ class MistakeTests(SynchronousTestCase):
             self.mistake(text)
 
     def test_depth(self) -> None:
-        """The nesting of parentheses is limited; unclosed ones take no longer."""
+        """
+        Too many parentheses, negations or selector parts are refused, while expressions within the limits are parsed.
+        Unclosed parentheses are refused within a bounded amount of work.
+        """
         deep = DEPTH_MAX - 1
         self.assertEqual(parse("(" * deep + "a==1" + ")" * deep), A)
         self.assertIn(f"deeper than {DEPTH_MAX}", self.mistake("(" * (DEPTH_MAX + 1)))

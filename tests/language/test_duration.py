@@ -16,7 +16,7 @@ class ParseTests(SynchronousTestCase):
     """Parsing to nanoseconds."""
 
     def test_units(self) -> None:
-        """Every unit of Go, alone and combined."""
+        """C{parse_duration} converts each of Go's units, alone or combined, to nanoseconds."""
         for text, wanted in {
             "1ns": 1,
             "1us": 1000,

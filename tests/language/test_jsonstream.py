@@ -38,7 +38,7 @@ class ElementTests(SynchronousTestCase):
         st.integers(1, 20),
     )
     def test_anyText(self, text: str, size: int) -> None:
-        """Invalid JSON is refused with the same text and position as in one piece."""
+        """Text that arrives in pieces gives the same elements, or the same error, as when it is parsed whole."""
         try:
             whole: Any = parse_json(text)
         except BadJSONText as error:

@@ -143,7 +143,7 @@ class TemplateTests(SynchronousTestCase):
         decided()
 
     def test_plainTextIsItself(self) -> None:
-        """A string without dollar signs does not change; with doubled dollar signs, any string does not."""
+        """Any text whose dollar signs are doubled renders as the original text."""
 
         @given(st.text(max_size=20))
         def same(text: str) -> None:
@@ -169,7 +169,7 @@ class NumberTests(SynchronousTestCase):
     """Numbers with Go's rules."""
 
     def test_read(self) -> None:
-        """An invalid value is refused with Go's text."""
+        """Valid integers, floats and booleans are parsed, and invalid ones raise C{NumError} with Go's text."""
         self.assertEqual([parse_int("010"), parse_float("2.5"), parse_bool("T")], [8, 2.5, True])
         for parse, text, words in (
             (parse_int, "1.0", 'strconv.ParseInt: parsing "1.0": invalid syntax'),

@@ -52,7 +52,7 @@ class TextTests(SynchronousTestCase):
 
     @given(st.binary(max_size=20) | st.sampled_from([codecs.BOM_UTF16_LE + TEXT.encode("utf-16-le"), TEXT.encode()]))
     def test_pieces(self, data: bytes) -> None:
-        """A string that arrives in pieces gives the same result or error."""
+        """Bytes that are decoded in pieces give the same text as when decoded whole, or an error in the same line."""
         data = data.replace(b"\r", b"")
         for size in (1, 3, 100):
             cut = [data[at : at + size] for at in range(0, len(data), size)]

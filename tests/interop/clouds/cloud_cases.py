@@ -160,7 +160,10 @@ class AwsTests(CloudCase):
         self.assertEqual(len(await self.find(f"{self.entry} tag_value=server")), 2)
 
     async def test_refused(self) -> None:
-        """Invalid settings are named."""
+        """
+        An invalid C{instance_role}, a missing C{tag_key} and an endpoint without a scheme each give an error that names
+        the setting.
+        """
         for more, why in (("region=x instance_role=perhaps", "instance_role must be true or false, not perhaps"),):
             self.assertEqual(await self.why(f"{self.entry} {more}"), f"discover-aws: {why}")
         self.assertEqual(await self.why("provider=aws region=x"), "discover-aws: tag_key is missing")

@@ -47,7 +47,7 @@ class MixedTests(EncryptedTestCase):
         self.comes(lambda: client.ask("GET", "kv/kept?raw"), (200, 1))
 
     def test_theirClient(self) -> None:
-        """Their client agent at our server."""
+        """With encryption, Consul's client agent joins our server, and snapshots and health queries work through it."""
         server = self.agent("ours", servers=1, encrypt=GOSSIP_KEY)
         client = self.agent("theirs", program=self.theirs, encrypt=GOSSIP_KEY)
         self.together(server, client)
@@ -63,7 +63,10 @@ class MixedTests(EncryptedTestCase):
         self.assertEqual(client.headers["x-consul-query-backend"], "streaming")
 
     def test_ourClient(self) -> None:
-        """Our client agent at their server."""
+        """
+        With encryption, our client agent joins Consul's server. Snapshots, health queries and the list of exported
+        services work through it.
+        """
         server = self.agent("theirs", program=self.theirs, servers=1, encrypt=GOSSIP_KEY)
         client = self.agent("ours", encrypt=GOSSIP_KEY)
         self.together(server, client)
@@ -98,7 +101,10 @@ class MixedTests(EncryptedTestCase):
             self.assertEqual(there.ask("GET", "kv/a?raw"), (200, "x"))
 
     def test_ourServer(self) -> None:
-        """Our server and two of theirs are one group, whichever program leads it."""
+        """
+        Our server and two of Consul's form one encrypted cluster. Leadership can be transferred between the two
+        programs, and every server then accepts writes.
+        """
         agents = [
             self.agent("ours", servers=3, encrypt=GOSSIP_KEY),
             *(self.agent(f"theirs{number}", program=self.theirs, servers=3, encrypt=GOSSIP_KEY) for number in (1, 2)),

@@ -104,7 +104,7 @@ class ConsulEntriesTests(ConsulServerTestCase):
     """One server of Consul, and a door of ours."""
 
     async def test_refusesTheSame(self) -> None:
-        """Any write or deletion is accepted by both or by none."""
+        """Consul and txconsul agree on whether to accept each of many random writes and deletions of config entries."""
         await self.start_real(bootstrap=True)
         await self.put("led", b"1")
         ours, taken = Asking(), 0

@@ -30,7 +30,10 @@ class ConsulGatewayTests(ConsulServerTestCase):
         return self.http("PUT", "/v1/catalog/deregister", json.dumps({"Node": "n1", "ServiceID": id}).encode())
 
     async def test_followed(self) -> None:
-        """Entries, what its controller makes of them, and the addresses of services behind gateways are the same."""
+        """
+        After a Consul leader has changed API, terminating and ingress gateways and their services, our servers have the
+        same state as Consul, including the routes that it has bound to the API gateway.
+        """
         ours = await self.start_ours()
         leader = await self.leader(ours)
         await self.start_real(bootstrap_expect=3)

@@ -74,7 +74,7 @@ class ConsulServerTests(BesideConsul):
             self.until(lambda ask=ask: sorted(ask("GET", "/v1/catalog/datacenters").json()) == ["dc1", "dc2"])
 
     def test_events(self) -> None:
-        """An event for the other datacenter is only in the list there."""
+        """An event that is fired for the other datacenter is listed there, and not in the datacenter that fired it."""
         for name, ask, other, there in (("a", self.ask, self.ask_them, "dc2"), ("b", self.ask_them, self.ask, "dc1")):
             fired = ask("PUT", f"/v1/event/fire/{name}?dc={there}", name).json()
             self.until(lambda other=other, name=name: other("GET", f"/v1/event/list?name={name}").json())

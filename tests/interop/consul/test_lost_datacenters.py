@@ -69,7 +69,10 @@ class SilentConsulTests(ConsulPrimaryTestCase):
     """Our pings tell a silent Consul server from one that has nothing to say."""
 
     def test_stopped(self) -> None:
-        """Calls to a stopped server fail with the name of its datacenter, local ones work, and it is used again."""
+        """
+        While the Consul server of another datacenter is suspended, calls to it fail with that datacenter's name, and
+        local calls work. Calls to it succeed again once it resumes.
+        """
         self.their_process.signal(signal.SIGSTOP)
         # Its other threads go on serving until one of them has handled the signal.
         os.waitid(os.P_PID, self.their_process.popen.pid, os.WSTOPPED | os.WNOWAIT)
@@ -83,7 +86,10 @@ class SilentConsulTests(ConsulPrimaryTestCase):
         self.assertEqual(self.succeed(self.ask, "GET", "catalog/nodes?dc=dc2")[0]["Node"], "theirs")
 
     def test_idle(self) -> None:
-        """A blocking query may wait for longer than a silent server is given."""
+        """
+        A blocking query to another datacenter waits its full eight seconds, and that server is not suspected of having
+        failed.
+        """
         self.succeed(self.ask, "PUT", "kv/key?dc=dc2", 1)
         index = self.ask("GET", "/v1/kv/key?dc=dc2").index
         response = self.ask("GET", f"/v1/kv/key?dc=dc2&index={index}&wait=8s")
@@ -145,7 +151,10 @@ class WipedConsulTests(ConsulPrimaryTestCase):
         self.until(lambda: not self.has_copies())
 
     def test_restored(self) -> None:
-        """Replication pauses and deletes nothing. It goes on when the snapshot is restored."""
+        """
+        After the primary datacenter is wiped, our secondary keeps its CA root. When the primary's snapshot is restored,
+        replication resumes, and the earlier copies are still there.
+        """
         snapshot = self.ask_them("GET", "/v1/snapshot").body
         roots = self.succeed(self.ask, "GET", "connect/ca/roots")
         self.wipe()

@@ -66,7 +66,10 @@ class MembershipTests(ProcessTestCase):
             self.assertLess(time.monotonic(), end, output)
 
     def test_seen(self) -> None:
-        """Every agent lists the same members, through either program."""
+        """
+        C{members}, C{join}, C{leave} and C{force-leave} work in a mixed cluster, and our agent lists the same members
+        as Consul's.
+        """
         client = self.theirs("client", "-datacenter=dc2", f"-retry-join={self.bind_host}")
         client.wait_for("Join cluster completed")
         self.until("ours", "client")
@@ -87,7 +90,7 @@ class MembershipTests(ProcessTestCase):
         self.assertNotIn("client", self.both("ours", "members"))
 
     def test_left(self) -> None:
-        """Our agent leaves by a command of their command line, and their agent sees it."""
+        """Consul's C{leave} command makes our agent exit cleanly, and Consul's agent sees it as left."""
         self.until("theirs", "one.dc2", "-wan", "-status=alive")
         self.assertEqual(self.run_cli((self.consul,), "ours", "leave"), (0, "Graceful leave complete\n"))
         self.assertEqual(self.agent.wait(), 0, self.agent.output)

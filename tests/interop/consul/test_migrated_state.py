@@ -63,7 +63,10 @@ class MigratedStateTests(ProcessTestCase):
         return process.wait(), " ".join(process.output.split())
 
     def test_equal(self) -> None:
-        """Consul's own indexes are no difference."""
+        """
+        After a migration from Consul, verification finds the same state at the server that replayed the log and at the
+        one that received a snapshot.
+        """
         self.finish_migration()
         status, text = self.verify()
         self.assertEqual((status, text.endswith("by-log, by-snapshot")), (0, True), text)

@@ -56,17 +56,22 @@ class PeerGatewayTests(MeshTestCase):
             self.assertEventually(lambda: (ports["api"].get("/reports").status, ports["db"].send()), (403, b""))  # noqa: B023
 
     def test_weDial(self) -> None:
+        """Peering through mesh gateways works when our cluster dials Consul's."""
         self.check(self.start("theirs", self.consul, self.consul), self.start("ours", COMMAND, COMMAND))
 
     def test_theyDial(self) -> None:
+        """Peering through mesh gateways works when Consul's cluster dials ours."""
         self.check(self.start("ours", COMMAND, COMMAND), self.start("theirs", self.consul, self.consul))
 
     def test_mixedClusters(self) -> None:
-        """The proxies are at a client agent of ours whose server is Consul, and the other way round."""
+        """
+        Peering through mesh gateways works between a Consul server with our client agent and our server with Consul's
+        client agent.
+        """
         self.check(self.start("one", self.consul, COMMAND), self.start("two", COMMAND, self.consul))
 
     def test_failover(self) -> None:
-        """Consul exports only the health of its gateways. Our proxies fail over after some failures."""
+        """Our proxy fails over to a local service when the service that a Consul peer exports becomes critical."""
         ours, theirs = self.start("ours", COMMAND, COMMAND), self.start("theirs", self.consul, self.consul)
         ours.peer_with(theirs)
         theirs.gateway("mesh-gateway")

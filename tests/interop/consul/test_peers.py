@@ -79,17 +79,17 @@ class PeerTests(BesideConsul):
         self.until(lambda: self.health(self.ask) == self.health(self.ask_them) == [])
 
     def test_theirToken(self) -> None:
-        """Ours calls; theirs ends it."""
+        """Our cluster establishes a peering with a token from Consul, and Consul can end it."""
         self.check(self.ask_them, self.ask)
         self.check_end(self.ask_them, self.ask)
 
     def test_ourToken(self) -> None:
-        """Theirs calls; theirs ends it."""
+        """Consul establishes a peering with a token from our cluster, and Consul can end it."""
         self.check(self.ask, self.ask_them)
         self.check_end(self.ask_them, self.ask)
 
     def test_weEndIt(self) -> None:
-        """Ours ends what it began, and what theirs began."""
+        """Our cluster can end a peering with Consul, whichever side has established it."""
         self.check(self.ask_them, self.ask)
         self.check_end(self.ask, self.ask_them)
         self.write(self.ask_them, "DELETE", "peering/far")

@@ -41,5 +41,5 @@ class ProxyTests(MeshTestCase):
         self.check(self.theirs, OURS)
 
     def test_oursLetsTheirsIn(self) -> None:
-        """The other way round."""
+        """Our built-in proxy accepts a connection from Consul's proxy."""
         self.check(OURS, self.theirs)

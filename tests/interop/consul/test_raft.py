@@ -64,7 +64,10 @@ class ConsulRaftTests(ConsulServerTestCase):
     """A server of theirs, and two of ours."""
 
     async def test_answers(self) -> None:
-        """The answers to foreign messages: an old leader gets the new term, and a vote request is refused."""
+        """
+        Consul's Raft server rejects entries from an unknown leader with an old term and tells it the current term. It
+        also refuses that sender's pre-vote and vote requests.
+        """
         await self.start_real(bootstrap=True)
         await self.put("led", b"1")
         heard = Heard()
@@ -145,7 +148,10 @@ class ConsulRaftTests(ConsulServerTestCase):
         await self.same_state(ours)
 
     async def test_itWritesEntries(self) -> None:
-        """Ours apply its configuration entries and intentions, and refuse what it refuses."""
+        """
+        When Consul's server leads, our servers reach the same state after writes of config entries and intentions, four
+        of which it refuses.
+        """
         ours = await self.start_ours()
         leader = await self.leader(ours)
         await self.start_real(bootstrap_expect=3)
@@ -163,7 +169,10 @@ class ConsulRaftTests(ConsulServerTestCase):
         await self.same_state(ours)
 
     async def test_itIsReplaced(self) -> None:
-        """If it fails as the leader, one of our servers is elected. It returns as a follower."""
+        """
+        When Consul's server is killed as the leader, one of ours is elected and has its writes. Consul's server returns
+        as a follower.
+        """
         ours = await self.start_ours()
         leader = await self.leader(ours)
         process = await self.start_real(bootstrap_expect=3)

@@ -23,7 +23,7 @@ class KeyReplicationTests(BesideConsul):
         return [(row["Key"], row["Value"], row["Flags"]) for row in answer.json()] if answer.status == 200 else []
 
     def test_follows(self) -> None:
-        """Writes and deletions arrive."""
+        """Keys that are written and deleted at Consul are replicated to our datacenter, with their values and flags."""
         self.until(lambda: self.ask_them("PUT", "/v1/kv/shared/a?flags=7", "1").status == 200)
         self.ask_them("PUT", "/v1/kv/shared/b", "2")
         self.until(lambda: self.copies() == [("shared/a", "MQ==", 7), ("shared/b", "Mg==", 0)])

@@ -76,7 +76,9 @@ class ConsulTests(TestCase):
         return (entries[0][b"Value"] if entries else None), answer[b"Index"]
 
     async def test_calls(self) -> None:
-        """Status, writes and reads, of values larger than a window's half too."""
+        """
+        Our RPC client can ping Consul's server, ask for its leader, and write and read a small and a 512 kB value.
+        """
         self.assertEqual(await self.call("Status.Ping"), {})
         self.assertEqual(await self.call("Status.Leader"), self.peer.address.encode())
         large = bytes(range(256)) * 2000
@@ -104,7 +106,7 @@ class ConsulTests(TestCase):
         self.assertEqual((await waiting)[0], b"2")
 
     async def test_errors(self) -> None:
-        """Errors have the same texts as ours. Streams that they close affect no other call."""
+        """Calls of unknown or malformed methods fail with Consul's error texts, and a later call still succeeds."""
         for method, text in (
             ("KVS.Nope", "rpc: can't find method KVS.Nope"),
             ("Nope.Nope", "rpc: can't find service Nope.Nope"),

@@ -14,7 +14,7 @@ class SnapshotTests(ConsulServerTestCase):
     """The field of txconsul's own does not disturb it."""
 
     def test_expiringKeys(self) -> Deferred[None]:
-        """Consul restores all keys of our snapshot, and keeps those that would expire."""
+        """Consul restores all keys from our snapshot, including one with a TTL, as ordinary keys."""
         ours = MemoryCluster().start()["server1"]
         ours.ask("PUT", "/v1/txconsul/kv/a?ttl=1s&flags=7", "1")
         ours.ask("PUT", "/v1/kv/b", "2")

@@ -15,7 +15,7 @@ class ConsulVerdictTests(ConsulServerTestCase, PeerCase):
     """A real Consul checks the servers of the table."""
 
     async def test_table(self) -> None:
-        """Each verdict is that of the table."""
+        """Consul gives each health check in C{ROWS} the status that the row records for Consul."""
         process = await self.start_real(bootstrap=True, checks=await start_servers(self))
         checks: dict[str, Any] = {}
 

@@ -10,13 +10,13 @@ class ConsulFederationTests(FederationTestCase):
     """Consul on either side."""
 
     def test_consulIsPrimary(self) -> None:
-        """Our datacenter joins."""
+        """Our datacenter federates with a primary datacenter of Consul; the checks of servers and services pass."""
         self.federate(primary=[consul()])
         self.check_servers()
         self.check_services()
 
     def test_consulIsSecondary(self) -> None:
-        """Consul's datacenter joins."""
+        """A datacenter of Consul federates with our primary datacenter; the checks of servers and services pass."""
         self.federate(secondary=[consul()])
         self.check_servers()
         self.check_services()

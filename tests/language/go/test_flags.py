@@ -58,7 +58,7 @@ class ReadingTests(SynchronousTestCase):
     """Parsed arguments."""
 
     def test_fourSpellings(self) -> None:
-        """One or two dashes, a value after a space or after the equals sign are the same."""
+        """C{-name a}, C{-name=a}, C{--name a} and C{--name=a} all give the same value."""
         for words in (["-name", "a"], ["-name=a"], ["--name", "a"], ["--name=a"]):
             self.assertEqual(read(*words)["name"], "a", words)
 
@@ -105,7 +105,10 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(read()["tag"], [])
 
     def test_numbers(self) -> None:
-        """Integers may have a base prefix and underscores; those of Consul's own types are decimal."""
+        """
+        Numeric flags are parsed as in Go: integers may have a base prefix and underscores, but C{-port} is always
+        decimal. Floats and durations are accepted in Go's notations.
+        """
         for text, value in (("0x1f", 31), ("010", 8), ("0b11", 3), ("1_000", 1000), ("-7", -7), ("0", 0), ("00", 0)):
             self.assertEqual(read("-count", text)["count"], value, text)
         self.assertEqual(read("-port=010")["port"], 10)
@@ -129,20 +132,20 @@ class RefusalTests(SynchronousTestCase):
         return str(self.assertRaises(FlagError, read, *arguments))
 
     def test_unknown(self) -> None:
-        """An unknown flag."""
+        """An unknown flag is refused with an error that names it."""
         self.assertEqual(self.refused("--colour=red"), "flag provided but not defined: -colour")
 
     def test_syntax(self) -> None:
-        """Three dashes, or a missing name."""
+        """A flag with three dashes or without a name is refused as bad syntax."""
         self.assertEqual(self.refused("---name"), "bad flag syntax: ---name")
         self.assertEqual(self.refused("-=a"), "bad flag syntax: -=a")
 
     def test_missing(self) -> None:
-        """The last flag has no value."""
+        """A flag that needs a value is refused if it is the last argument."""
         self.assertEqual(self.refused("-name"), "flag needs an argument: -name")
 
     def test_values(self) -> None:
-        """Go's own types give short errors, Consul's give those of strconv."""
+        """An invalid value is refused with an error that names the value, the flag and the reason."""
         for argument, words in (
             ("-stale=maybe", 'invalid boolean value "maybe" for -stale: parse error'),
             ("-count=a", 'invalid value "a" for flag -count: parse error'),
@@ -167,7 +170,7 @@ class RefusalTests(SynchronousTestCase):
             self.assertEqual(self.refused(argument), words)
 
     def test_help(self) -> None:
-        """A request for help is not an error, and a flag may have that name."""
+        """C{-h} and C{-help} raise L{HelpRequested}, unless the program defines a flag of that name."""
         for word in ("-h", "--h", "-help", "--help"):
             self.assertRaises(HelpRequested, read, word)
         self.assertIs(parse([Flag("h", BOOL, "")], ["-h"])["h"], True)
@@ -191,7 +194,7 @@ class ListTests(SynchronousTestCase):
         self.assertNotIn("-dc", shown)
 
     def test_shortHeads(self) -> None:
-        """A flag of up to four characters has its usage on the same line."""
+        """The help text of a one-letter boolean flag begins on the same line as its name."""
         self.assertEqual(defaults_text([Flag("q", BOOL, "Be quiet.\nVery.")], ""), "  -q\tBe quiet.\n    \tVery.\n")
 
     def test_quoting(self) -> None:

@@ -32,7 +32,7 @@ class UnquoteTests(SynchronousTestCase):
     """The same as strconv.Unquote."""
 
     def test_unquoting(self) -> None:
-        """Escapes in double quotes, and none in back quotes."""
+        """C{unquote} interprets escapes in double quotes, but not in back quotes."""
         for written, expected in (
             ('""', ""),
             ('"a b"', "a b"),
@@ -44,7 +44,7 @@ class UnquoteTests(SynchronousTestCase):
             self.assertEqual(unquote(written), expected, written)
 
     def test_refused(self) -> None:
-        """Invalid literals."""
+        """C{unquote} returns C{None} for text that is no valid Go string literal."""
         for written in ("", '"', "a", "'a'", '"a`', '"a"b"', "`a`b`", '"\n"', *(rf'"{one}"' for one in _WRONG)):
             self.assertIsNone(unquote(written), written)
 

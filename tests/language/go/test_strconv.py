@@ -11,14 +11,17 @@ class DecimalUintTests(SynchronousTestCase):
     """Go's ParseUint for decimal numbers."""
 
     def test_numbers(self) -> None:
-        """Decimal numbers up to 64 bits, leading zeros included."""
+        """C{parse_decimal_uint} parses decimal numbers up to 2**64 - 1, also with leading zeros."""
         self.assertEqual(parse_decimal_uint("0"), 0)
         self.assertEqual(parse_decimal_uint("007"), 7)
         self.assertEqual(parse_decimal_uint("0" * 100 + "5"), 5)
         self.assertEqual(parse_decimal_uint("18446744073709551615"), 2**64 - 1)
 
     def test_others(self) -> None:
-        """All other strings are refused with Go's messages."""
+        """
+        C{parse_decimal_uint} refuses anything but ASCII digits as "invalid syntax", and more than 64 bits as "out of
+        range".
+        """
         for text in ("", "-1", "+1", "0x10", "1.5", "1_000", "१", " 1"):
             error = self.assertRaises(ValueError, parse_decimal_uint, text)
             self.assertIn("invalid syntax", str(error))

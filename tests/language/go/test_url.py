@@ -13,18 +13,18 @@ class AddressTests(SynchronousTestCase):
     """L{address_problem}. The expected messages are Go's."""
 
     def test_good(self) -> None:
-        """Valid URLs."""
+        """C{address_problem} returns an empty string for each valid URL."""
         for text in GOOD:
             self.assertEqual(address_problem(text), "", text)
 
     def test_bad(self) -> None:
-        """The first error is returned."""
+        """C{address_problem} returns the expected reason for each invalid URL."""
         for text, problem in BAD.items():
             self.assertEqual(address_problem(text).partition(": ")[2], problem, text)
 
     @given(st.text(max_size=12) | st.text(":/@[]%?#a1. ", max_size=12).map("http://".__add__))
     def test_anything(self, text: str) -> None:
-        """Any text is valid or has an error."""
+        """C{address_problem} returns a string for any text, and never raises."""
         self.assertIsInstance(address_problem(text), str)
 
 

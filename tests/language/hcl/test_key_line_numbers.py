@@ -42,7 +42,10 @@ class LineTests(SynchronousTestCase):
     """Finding keys."""
 
     def test_hcl(self) -> None:
-        """Repeated blocks are distinguished by their number."""
+        """
+        C{KeyLines} finds the line of a key path in HCL, with an index for repeated blocks, and returns 0 for a missing
+        key.
+        """
         for key, line in {
             "node_name": 2,
             "Ports.HTTP": 4,
@@ -56,7 +59,9 @@ class LineTests(SynchronousTestCase):
             self.assertEqual(KeyLines(HCL).line(key), line, key)
 
     def test_json(self) -> None:
-        """Strings and nested objects do not count as keys."""
+        """
+        C{KeyLines} finds the line of a key path in JSON, and returns 0 for a key that does not exist at that level.
+        """
         for key, line in {
             "note": 2,
             "ports.http": 4,
@@ -68,12 +73,12 @@ class LineTests(SynchronousTestCase):
             self.assertEqual(KeyLines(JSON).line(key), line, key)
 
     def test_unclosedString(self) -> None:
-        """The search for a string's end does not start again at each escaped quote in it."""
+        """An unclosed JSON string with escaped quotes is matched as a single token."""
         text = '"' + '\\"' * 5
         self.assertEqual(_JSON.findall(text), [text])
 
     def test_many(self) -> None:
-        """Only a limited number of keys is searched for."""
+        """After C{KEYS_MAX} lookups, C{KeyLines} returns 0 even for a key that exists."""
         places = KeyLines(HCL)
         self.assertEqual([places.line("node_name") for _ in range(KEYS_MAX + 1)], [2] * KEYS_MAX + [0])
 

@@ -19,7 +19,9 @@ class ValueTests(SynchronousTestCase):
     """Parsed values."""
 
     def test_scalars(self) -> None:
-        """Numbers in all notations, booleans and strings."""
+        """
+        Integers and floats in each notation, booleans and strings are parsed to values of the matching Python type.
+        """
         for text, value in (
             ("5", 5),
             ("-5", -5),
@@ -56,7 +58,7 @@ class ValueTests(SynchronousTestCase):
         self.assertEqual(parse(r'x = "\xc3\xa9 \303\251 \xe9 \\xc3\xa9"')["x"], "é é é \\xc3©")
 
     def test_emptyLinesInHeredoc(self) -> None:
-        """Empty lines are read once. A search from each of them to the last one would take an hour."""
+        """A heredoc with a million empty lines is parsed; a quadratic search for its end would not finish in time."""
         lines = "\n" * 1_000_000 + "a\n\n"
         self.assertEqual(parse(f"x = <<EOF\n{lines}EOF\n"), {"x": lines})
 
@@ -113,7 +115,7 @@ class RefusalTests(SynchronousTestCase):
     """Error messages and positions."""
 
     def test_longPath(self) -> None:
-        """The path of a value has only the start of a long key."""
+        """An error about a value under a key of 5,000 characters stays shorter than 1,000 characters."""
         error = self.assertRaises(HCLError, parse, "a" * 5000 + " { b = 1, b = true }")
         self.assertLess(len(str(error)), 1000)
 
@@ -156,7 +158,7 @@ class RefusalTests(SynchronousTestCase):
         )
 
     def test_typesThatDoNotGoTogether(self) -> None:
-        """The values of a repeated key cannot be merged."""
+        """A key that is repeated with a value of an incompatible type raises L{HCLError}."""
         for text in ("a { }\na = 1", "a = true\na = 1", "a = [1]\na = 2", 'a = 1\na = "x"', "a { }\na = [1]"):
             self.assertRaises(HCLError, parse, text)
 
@@ -182,7 +184,10 @@ class RefusalTests(SynchronousTestCase):
             self.assertIn(f"more than {DEPTH_MAX} objects", str(self.assertRaises(HCLError, parse, text)))
 
     def test_spellings(self) -> None:
-        """Keys that differ in case each get all blocks. With nesting, that would take exponential time and memory."""
+        """
+        Block keys that differ only in case each get the blocks of both spellings. Nesting that would repeat a block
+        more than eight times is refused.
+        """
         self.assertEqual(parse("a x {} A y {}"), {key: [{"x": [{}]}, {"y": [{}]}] for key in "aA"})
         parse("a x {" * 3 + "} A x {}" * 3)
         error = self.assertRaises(HCLError, parse, "a x {" * 4 + "} A x {}" * 4)

@@ -29,7 +29,10 @@ class GroupTests(SynchronousTestCase):
         return GroupPattern(pattern).match(text)
 
     def test_examples(self) -> None:
-        """Greedy and lazy repetitions, alternatives in order, and unused groups."""
+        """
+        A match returns the expected groups for greedy and lazy repetitions and for alternatives; an unused group is
+        empty.
+        """
         for pattern, text, found in (
             (r"^geo-(.*?)-([^\-]+?)$", "geo-web-blue", ["geo-web-blue", "web", "blue"]),
             (r"^geo-(.*?)-([^\-]+?)$", "geo-web", []),
@@ -65,7 +68,7 @@ class GroupTests(SynchronousTestCase):
         same()
 
     def test_anyPattern(self) -> None:
-        """Any text is a pattern or refused; the time for a match is limited."""
+        """Matching with any pattern text raises nothing but C{BadRegexp} or C{TooCostly}."""
 
         @given(st.text("ab()|*+?[]^${}1,\\w.-", max_size=12), st.text("ab1", max_size=12))
         def decided(pattern: str, text: str) -> None:

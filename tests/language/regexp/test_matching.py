@@ -43,7 +43,10 @@ class MatchTests(SynchronousTestCase):
         self.check("(?m)^b$", ["b", "a\nb\nc"], ["ab"])
 
     def test_repetitions(self) -> None:
-        """Repetitions by sign and by number; lazy ones match the same strings."""
+        """
+        C{*}, C{+}, C{?} and C{{n,m}} match the right number of repetitions, also when lazy. Braces that are no valid
+        count are literal text.
+        """
         self.check("^ab*c$", ["ac", "abbc"], ["abd"])
         self.check("^ab+?c$", ["abc"], ["ac"])
         self.check("^ab??c$", ["ac", "abc"], ["abbc"])
@@ -57,7 +60,7 @@ class MatchTests(SynchronousTestCase):
         self.check("^{x}{01}$", ["{x}{01}"], [])
 
     def test_alternatives(self) -> None:
-        """Alternatives, also empty ones."""
+        """A pattern with C{|} matches any of its alternatives, including an empty one."""
         self.check("^(ab|cd|)$", ["ab", "cd", ""], ["ad"])
         self.check("^(?:a|b)|z$", ["ax", "bz", "xz"], ["xy"])
 
@@ -92,7 +95,7 @@ class MatchTests(SynchronousTestCase):
         self.check("(?i)^\u03a3$", ["\u03c3", "\u03c2"], ["s"])
 
     def test_thirdCases(self) -> None:
-        """Each form of a letter matches the others, also one that no conversion returns."""
+        """With C{(?i)}, a letter with unusual case forms, such as sigma or the Kelvin sign, matches each of them."""
         for forms in "\u03a3\u03c3\u03c2", "\u0398\u03b8\u03d1\u03f4", "\u00df\u1e9e", "Kk\u212a":
             for letter in forms:
                 self.check(f"(?i){letter}", [*forms], ["s"])
@@ -102,7 +105,7 @@ class MatchTests(SynchronousTestCase):
         self.check("(?i)^ADMIN$", ["admin"], ["adm\u0131n"])
 
     def test_escapes(self) -> None:
-        """Escapes for characters, and for whole strings."""
+        """Hexadecimal, octal and punctuation escapes match their characters, and a quoted section matches literally."""
         self.check(r"^\x41\x{1F600}\101\n\t\.\\\-$", ["A😀A\n\t.\\-"], [])
         self.check(r"^\Qa.b*\E+$", ["a.b*", "a.b**"], ["axb"])
         self.check(r"\Qa.", ["a."], ["ab"])
@@ -122,7 +125,7 @@ class MistakeTests(SynchronousTestCase):
     """Errors have Go's messages."""
 
     def test_mistakes(self) -> None:
-        """The error has the invalid part."""
+        """An invalid pattern raises C{BadRegexp} with the reason and the invalid part."""
         for pattern, what, part in (
             ("(", "missing closing )", "("),
             ("a(b", "missing closing )", "a(b"),
@@ -207,7 +210,10 @@ class PropertyTests(SynchronousTestCase):
                 self.assertFalse(found(pattern, "a" * 20_000 + "!"))
 
     def test_allowance(self) -> None:
-        """A pattern with too many states stops; patterns share the limit, which can be reset."""
+        """
+        Patterns that share an L{Allowance} raise C{TooCostly} once one of them has used it up, and work again after
+        C{refill}.
+        """
         allowance = Allowance()
         one, other = (Pattern(text, allowance) for text in ("[ab]*a[ab]{900}c", "(a|b){800}"))
         text = "".join(Random(1).choices("ab", k=20_000))

@@ -28,7 +28,7 @@ class BeginningTests(SynchronousTestCase):
     """L{txconsul.leader.acl.initialization.ACLInitialization}."""
 
     def test_once(self) -> None:
-        """Existing objects are not written again."""
+        """The initial ACL tokens and policies are written once; restarting the duty adds no log entry."""
         it = Controlled()
         acl, written = it.served.store.tables.acl, it.served.consensus.last_index
         self.assertEqual(sorted(acl.tokens.rows), [ROOT, "anonymous"])
@@ -38,7 +38,7 @@ class BeginningTests(SynchronousTestCase):
         self.assertEqual(it.served.consensus.last_index, written)
 
     def test_again(self) -> None:
-        """A failed write is retried later."""
+        """If the write of the initial management token fails, it is retried after C{RETRY_SECONDS}."""
         it = Controlled(initial="")
         it.beginning.stopService()
         it.served.consensus.refused = DiskFull()
@@ -153,7 +153,7 @@ class ReplicationTests(SynchronousTestCase):
         self.same()
 
     def test_changesAfterOutage(self) -> None:
-        """An outage does not make the primary count as one that cannot list its changes."""
+        """After an outage of the primary datacenter, replication still asks it for its list of changes."""
         self.lost = True
         self.here.clock.pump([1.0] * 4)
         self.lost, self.methods = False, []
@@ -170,7 +170,10 @@ class ReplicationTests(SynchronousTestCase):
         return loss.records
 
     def test_firstTokens(self) -> None:
-        """The two tokens of a new cluster are no loss, unless a user has changed what they grant."""
+        """
+        Replication does not count the anonymous or the initial management token as data that would be lost, unless a
+        user has given it other policies, roles or identities.
+        """
         for secret in (ANONYMOUS_SECRET, ROOT):
             self.assertEqual(self.compare_token(secret), 0)
             for field, grant in (
@@ -183,7 +186,7 @@ class ReplicationTests(SynchronousTestCase):
                 self.assertEqual(self.compare_token(secret, **{field: (grant,)}), 1, (secret, field))
 
     def test_managementTokenOfUser(self) -> None:
-        """A management token with another description than the initial one is a loss."""
+        """Replication counts a management token with a user's own description as data that would be lost."""
         self.assertEqual(self.compare_token(ROOT, description="mine"), 1)
 
     def test_creationTime(self) -> None:
@@ -198,7 +201,7 @@ class ReplicationTests(SynchronousTestCase):
             self.assertEqual(self.here.consensus.last_index - written, writes, secret)
 
     def test_whereTokensAre(self) -> None:
-        """A datacenter without its own tokens forwards requests for them to the primary one."""
+        """C{has_tokens} of a replicating datacenter becomes false when its replication token is empty."""
         self.assertTrue(self.here.context.acl.has_tokens)
         self.here.context.acl.replication_token = str
         self.assertFalse(self.here.context.acl.has_tokens)

@@ -67,7 +67,10 @@ class RoundTests(SynchronousTestCase):
         return [token.description for token in self.here.store.tables.acl.global_tokens()]
 
     def test_deleted(self):
-        """Of the tokens that the primary lacks, only those are deleted that it has had."""
+        """
+        A token that the primary datacenter lacks is deleted if the primary once had it, and kept if it was created
+        later.
+        """
         create(self.here, ONE, 5, "shared")
         create(self.here, TWO, 6, "late")
         self.assertEqual(self.remaining(), ["late"])
@@ -117,7 +120,10 @@ class StateTests(SynchronousTestCase):
             self.assertIs(has_remaining_tokens(served.context), expected)
 
     def test_newestReplicatedToken(self):
-        """A promotion vouches for the old primary's tokens only if it has a full copy of them."""
+        """
+        C{newest_replicated_token} returns the newest token's creation time only if tokens are replicated and the stored
+        identity shows a full copy of the primary's. Otherwise it returns 0.
+        """
         primary = ClusterIdentity(acls=str(at(1)))
         for replicates, identity, expected in (
             (True, primary, at(2)),

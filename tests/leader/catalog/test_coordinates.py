@@ -40,7 +40,7 @@ class PositionsTests(SynchronousTestCase):
             self.positions.take(Coordinate(node=f"n{number}"))
 
     def test_batches(self) -> None:
-        """Several batches become several entries."""
+        """One coordinate update more than C{BATCH_SIZE} is written as a full batch and a batch of one."""
         self.take(BATCH_SIZE + 1)
         self.clock.advance(PERIOD_SECONDS)
         self.assertEqual([len(batch.updates) for batch in self.batches], [BATCH_SIZE, 1])

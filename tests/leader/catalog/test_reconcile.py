@@ -216,7 +216,7 @@ class ReconcileTests(SynchronousTestCase):
         self.assertEqual([*self.raft.servers], ["a", node_id("b")])
 
     def test_failedWithoutGossipQuorum(self) -> None:
-        """A leader whose gossip misses the other voters fails no node."""
+        """A leader that does not see a majority of voters in gossip leaves a failed member's health check passing."""
         self.lead(client("c"))
         self.raft.servers |= dict.fromkeys("xy", Suffrage.VOTER)
         self.hear(client("c", MemberStatus.FAILED))
@@ -229,28 +229,40 @@ class ReconcileTests(SynchronousTestCase):
         self.patch(GossipQuorum, "is_trusted_about_clients", lambda _: True)
 
     def test_failedWhileStaying(self) -> None:
-        """A leader that stays without a quorum in gossip fails only client agents."""
+        """
+        A leader that stays in office without a quorum in gossip marks a failed client agent as critical, but not a
+        failed server.
+        """
         self.stay_without_quorum()
         self.hear(server("b", MemberStatus.FAILED))
         self.hear(client("c", MemberStatus.FAILED))
         self.assertEqual([*map(self.health, "bc")], ["passing", "critical"])
 
     def test_leftWhileStaying(self) -> None:
-        """Of the members that have left, such a leader deregisters only client agents."""
+        """
+        A leader that stays in office without a quorum in gossip deregisters a client agent that has left, but not a
+        server.
+        """
         self.stay_without_quorum()
         self.hear(server("b", MemberStatus.LEFT))
         self.hear(client("c", MemberStatus.LEFT))
         self.assertEqual([*map(self.health, "bc")], ["passing", ""])
 
     def test_unknownWhileStaying(self) -> None:
-        """Of the nodes that gossip does not know, such a leader deregisters only client agents."""
+        """
+        A leader that stays in office without a quorum in gossip deregisters a client agent that gossip does not know,
+        but not a server.
+        """
         self.stay_without_quorum()
         del self.gossip.all["b"], self.gossip.all["c"]
         self.served.clock.advance(INTERVAL_SECONDS)
         self.assertEqual([*map(self.health, "bc")], ["passing", ""])
 
     def test_nothingToWithhold(self) -> None:
-        """Without a quorum in gossip, a failure that is already in the catalog causes no early round."""
+        """
+        While gossip misses most voters, a member's failure that the catalog already shows does not trigger an early
+        reconciliation.
+        """
         self.lead(client("c"))
         self.hear(client("c", MemberStatus.FAILED))
         self.raft.servers |= dict.fromkeys("xy", Suffrage.VOTER)
