@@ -20,7 +20,10 @@ from txconsul.records.operator.doctor import Diagnosis, Finding
 
 class RateTests(TimelineTestCase):
     def test_asked(self):
-        """A user's diagnosis is a sign for half a minute."""
+        """
+        For 30 seconds after a user has requested a diagnosis, the examiner lists C{asked} among its reasons to examine
+        the cluster.
+        """
         examiner = self.start()["server1"].agent.server.context.agent.examiner
         self.get("diagnosis")
         self.assertIn(("asked",), examiner.signs())

@@ -17,7 +17,10 @@ class AgentTokensTests(SynchronousTestCase):
     """Configured, set, and kept."""
 
     def test_whichCounts(self) -> None:
-        """Without their own values, the tokens of the agent and of DNS are the default token."""
+        """
+        The agent token and the DNS token fall back to the default token while they are not set. The tokens for
+        replication and registration do not.
+        """
         tokens = AgentTokens({"default": "d", "agent_recovery": "r"})
         self.assertEqual((tokens.default, tokens.agent, tokens.dns, tokens.recovery), ("d", "d", "d", "r"))
         self.assertEqual((tokens.replication, tokens.registration), ("", ""))
@@ -28,7 +31,10 @@ class AgentTokensTests(SynchronousTestCase):
         self.assertEqual(tokens.agent, "d")
 
     def test_changes(self) -> None:
-        """A listener is called after a change, and only then."""
+        """
+        A listener is called when a token gets a new value, but not when it is set to the same value. An unknown token
+        name raises L{NotFound}.
+        """
         changes = []
         tokens = AgentTokens()
         tokens.listen(lambda: changes.append(tokens.default))
@@ -38,7 +44,7 @@ class AgentTokensTests(SynchronousTestCase):
         self.assertRaises(NotFound, tokens.set, "nothing", "d")
 
     def test_reload(self) -> None:
-        """A reload changes the tokens, except for stored ones."""
+        """Without a token file, a reload replaces a token that was set at run time."""
         tokens = AgentTokens({"default": "d"})
         tokens.set("default", "other")
         tokens.configure({"default": "new"})
@@ -58,7 +64,10 @@ class AgentTokensTests(SynchronousTestCase):
         self.assertIsNone(token_file("", True))
 
     def test_slowDisk(self) -> None:
-        """A token is used at once, also after a reload. The result says when it is stored, or that it is not."""
+        """
+        A new token is used before it is stored, and a reload does not replace it. The Deferred from C{set} fails with
+        L{WriteFailed} when the write fails.
+        """
         disk, blocker = HeldWorker(), Path(self.mktemp())
         blocker.touch()
         tokens = AgentTokens({"agent": "old"}, blocker / "tokens", FileWriter(disk))
@@ -71,7 +80,10 @@ class AgentTokensTests(SynchronousTestCase):
         self.assertIn("Failed to persist tokens", self.failureResultOf(stored, WriteFailed).getErrorMessage())
 
     def test_olderFile(self) -> None:
-        """Older versions had another name for the token for recovery; what is no such file is passed over."""
+        """
+        The recovery token is read from its former key C{agent_master}. An invalid token file gives no token and no
+        error.
+        """
         file = Path(self.mktemp())
         for text, expected in (
             ('{"agent_master": "r"}', "r"),

@@ -28,12 +28,15 @@ class SecondaryClientTests(SynchronousTestCase):
         return self.cluster["dc2-client1"].ask("PUT", "/v1/agent/service/register", {"Name": "web"}).status
 
     def test_rateLimit(self) -> None:
-        """A rate limit gives no permissions, although the repeated requests take long."""
+        """
+        If the primary datacenter's rate limit refuses the renewal of a token, the request gets 429 and is not allowed
+        by C{down_policy}.
+        """
         entry = {"Kind": "rate-limit", "Name": "global", "Config": {"Priority": True, "ReadRate": 0}}
         self.cluster["dc1-server1"].ask("PUT", "/v1/config?token=root", entry)
         self.assertEqual(self.register(), 429)
 
     def test_outage(self) -> None:
-        """C{down_policy} applies if the primary datacenter is silent."""
+        """If the primary datacenter is silent, C{down_policy = "allow"} lets a registration without a token succeed."""
         self.cluster["dc1-server1"].kill(silent=True)
         self.assertEqual(self.register(), 200)

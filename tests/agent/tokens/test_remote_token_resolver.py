@@ -84,7 +84,10 @@ class RemoteTokensTests(SynchronousTestCase):
         return tokens.authorizer(token)
 
     def test_asked(self) -> None:
-        """A token, its role and the role's policy are requested, and cached for the configured time."""
+        """
+        The first use of a token fetches the token, its role and the role's policy. After C{token_ttl}, only the token
+        is fetched again.
+        """
         tokens = self.make(token_ttl=10.0)
         found = self.known(tokens)
         self.assertTrue(found.may("read", "key", "a"))
@@ -108,14 +111,17 @@ class RemoteTokensTests(SynchronousTestCase):
         self.failureResultOf(second.known, ACLNotFound)
 
     def test_reservedSecret(self) -> None:
-        """The servers' error for a reserved secret is a refusal, so C{down_policy} gives it no permissions."""
+        """
+        If the servers reject a reserved secret such as C{manage}, the request fails, even if C{down_policy} or
+        C{default_policy} is C{allow}.
+        """
         for settings in ({"down_policy": "allow"}, {"default_policy": "allow"}):
             tokens = self.make(**settings)
             self.servers.problem = InvalidRequest("rpc error making call: Cannot resolve root ACL")
             self.failureResultOf(self.assertRaises(TokenUnresolved, tokens.authorizer, "manage").known, InvalidRequest)
 
     def test_longSecret(self) -> None:
-        """A secret that is too long for the servers is unknown, so C{down_policy} gives it no permissions."""
+        """A secret of more than 32,768 bytes fails with L{ACLNotFound}, even if C{down_policy} is C{allow}."""
         tokens = self.make(down_policy="allow")
         self.assertEqual(self.known(tokens, "x" * 32768).accessor, "me")
         self.servers.problem = InvalidRequest("rpc error making call: a token of more than 32768 bytes")
@@ -139,7 +145,7 @@ class RemoteTokensTests(SynchronousTestCase):
         self.assertTrue(tokens.authorizer("secret").may("read", "key", "a"))
 
     def test_refused(self) -> None:
-        """A deleted token is invalid, even if it is cached."""
+        """A cached token fails with L{ACLNotFound} after its TTL if the servers no longer know it."""
         tokens = self.make(token_ttl=1.0)
         self.known(tokens)
         self.clock.advance(2)
@@ -234,7 +240,10 @@ class RemoteTokensTests(SynchronousTestCase):
         self.assertEqual((found.may("read", "key", "a"), found.may("read", "operator")), (True, False))
 
     def test_secondAttemptFails(self) -> None:
-        """If the request without the cache fails, the token is refused: its lost policy is not extended."""
+        """
+        If the servers refuse a token's cached policy and the second attempt fails too, the token is refused and does
+        not keep its cached permissions.
+        """
         for problem, refusal in ((NoKnownServers(), PermissionDenied), (ACLNotFound(), ACLNotFound)):
             error = self.assertRaises(TokenUnresolved, self.lose_policy(problem).authorizer, "secret")
             self.failureResultOf(error.known, refusal)
@@ -281,9 +290,12 @@ class OverdueRenewalTests(SynchronousTestCase):
         return known.addCallback(lambda _: tokens.authorizer("secret"))
 
     def test_server(self) -> None:
-        """A server applies the policy."""
+        """A server applies C{down_policy} when the renewal of a token has taken C{RENEWAL_SECONDS}."""
         self.assertTrue(self.successResultOf(self.renew(StateMachine().store)).may("write", "key", "a"))
 
     def test_client(self) -> None:
-        """A client agent goes on waiting, since the cause may be a rate limit."""
+        """
+        A client agent still waits after C{RENEWAL_SECONDS} for the renewal of a token, since the cause may be a rate
+        limit.
+        """
         self.assertNoResult(self.renew(None))

@@ -163,7 +163,10 @@ class CacheTests(_ResolverTestCase):
             self.assertIsNone(self.resolver.accessor_of("secret"))
 
     def test_flood(self):
-        """A rate limit of the servers gives an unknown token no permissions, but extends a cached one."""
+        """
+        When the servers respond with a rate limit, a request with a new token fails with L{TooManyRequests}, while an
+        outdated cached token keeps working.
+        """
         self.make(default_policy="allow")
         self.accessor()
         self.later(TooManyRequests())
@@ -171,7 +174,7 @@ class CacheTests(_ResolverTestCase):
         self.assertEqual(self.accessor(), "server")
 
     def test_downPolicy(self):
-        """Without servers, an unknown token gets the default policy, unless C{down_policy} is one itself."""
+        """Without servers, an unknown token gets the default policy, unless C{down_policy} is C{allow} or C{deny}."""
         for default, down, allowed in (
             ("allow", "deny", False),
             ("deny", "allow", True),
@@ -211,7 +214,9 @@ class CacheTests(_ResolverTestCase):
         self.assertEqual(self.asked, ["TokenRead"])
 
     def test_links(self):
-        """Roles and policies are requested again only after their own time."""
+        """
+        A token's role and policy are fetched again only after their own TTL, not each time that the token is renewed.
+        """
         self.make(token_ttl=1.0)
         self.response = replace(TOKEN, roles=(ACLLink(id=an_id(3)),))
         for seconds, links in ((0, 2), (2, 0), (30, 2)):
@@ -230,7 +235,10 @@ class CacheTests(_ResolverTestCase):
             self.failureResultOf(self.begin(), ACLNotFound)
 
     def test_asyncCache(self):
-        """An outdated token works while it is renewed, and its uses are reported once in a while."""
+        """
+        With C{async-cache}, an outdated token works while its renewal is pending. Its use is reported once, after
+        C{SEEN_SECONDS}.
+        """
         self.make(down_policy="async-cache")
         used = []
         self.resolver.on_unseen_use = used.append
@@ -240,7 +248,10 @@ class CacheTests(_ResolverTestCase):
             self.assertEqual((self.accessor(), used), ("server", reports))
 
     def test_silentServers(self):
-        """A request stops waiting for a cached token only if that comes from another datacenter."""
+        """
+        While servers are silent, a request uses its outdated cached token after C{RENEWAL_SECONDS} only if the token
+        comes from another datacenter. A request with a new token keeps waiting.
+        """
         for source in ("dc1", "dc2"):
             self.make(source=source)
             self.accessor()
@@ -262,7 +273,10 @@ class CacheTests(_ResolverTestCase):
         self.assertEqual(self.accessor(), UNKNOWN_ACCESSOR)
 
     def test_firstRenewal(self):
-        """Before any response has named a datacenter, a server knows that it asks another one, and a client not."""
+        """
+        If no response has named the token's datacenter, a server stops waiting for a renewal after C{RENEWAL_SECONDS},
+        and a client agent keeps waiting.
+        """
         for store in (Guarded().store, None):
             self.make(store=store, source="")
             self.accessor()
@@ -272,7 +286,7 @@ class CacheTests(_ResolverTestCase):
             self.successResultOf(waiting) if store else self.assertNoResult(waiting)
 
     def test_eviction(self):
-        """A full cache keeps the tokens of proxies, and those whose requests have yet to be served."""
+        """A full cache drops an old token, but keeps a proxy's token and the tokens that it has just fetched."""
         self.patch(remote_token_resolver, "TOKENS_BYTES_MIN", 0)
         self.make(budget=Budget(1))
         for token in ("old", "proxy"):
@@ -284,7 +298,10 @@ class CacheTests(_ResolverTestCase):
         self.assertEqual(found, ["proxy", "new", "newest"])
 
     def test_size(self):
-        """A token that no server could check has an authorizer of its own, so it takes more of the budget."""
+        """
+        A token that no server could check takes more than twice as much of the cache's budget as a valid token with a
+        cached policy.
+        """
         budget, sizes = Budget(), []
         self.make(budget=budget)
         self.accessor("first")  # this caches the policy, too
@@ -295,7 +312,7 @@ class CacheTests(_ResolverTestCase):
         self.assertGreater(sizes[1], 2 * sizes[0])
 
     def test_extended(self):
-        """A token that is extended in an outage is requested again after C{token_ttl}, not after a moment."""
+        """A cached token that was kept in use because of an outage is not requested again two seconds later."""
         self.make()
         self.accessor()
         self.later(NoKnownServers())
@@ -312,7 +329,7 @@ class OutdatedLinksTests(_ResolverTestCase):
         self.accessor()
 
     def test_waits(self):
-        """A request waits for slow servers, so that a changed policy applies after its TTL."""
+        """A request whose token has an outdated policy waits for slow servers for at least half of C{TRY_SECONDS}."""
         self.cache()
         self.later(Deferred())
         waiting = self.begin()
@@ -326,7 +343,10 @@ class OutdatedLinksTests(_ResolverTestCase):
         self.assertEqual((self.accessor(), self.asked), ("server", ["PolicyResolve"]))
 
     def test_afterOutage(self):
-        """Soon after a failure no request waits for the policy. Later they do again."""
+        """
+        Soon after a failed renewal, a request does not wait for its outdated policy. After C{STILL_DOWN_SECONDS},
+        requests wait again.
+        """
         for seconds, waits in ((31, False), (31 + STILL_DOWN_SECONDS, True)):
             self.cache()
             self.later(NoKnownServers())
@@ -346,7 +366,7 @@ class OutdatedLinksTests(_ResolverTestCase):
         self.assertFalse(self.successResultOf(waiting).may("read", "acl"))
 
     def test_disabled(self):
-        """A reply that ACLs are disabled is no outage."""
+        """If the servers reply to the renewal of a policy that ACLs are disabled, the request is allowed everything."""
         self.cache()
         self.later(ACLDisabled())
         self.assertIs(self.successResultOf(self.begin()), ALLOW_ALL)
@@ -361,7 +381,7 @@ class OutdatedLinksTests(_ResolverTestCase):
         self.assertEqual(self.successResultOf(waiting).accessor, UNKNOWN_ACCESSOR)
 
     def test_lostRequest(self):
-        """Another token does not wait for an old request for the same policy."""
+        """A request with another token does not wait for a two-second-old, unanswered fetch of the same policy."""
         self.cache()
         self.later(Deferred())
         self.begin()
@@ -377,7 +397,10 @@ class SecondaryTests(_ResolverTestCase):
         self.make(store=self.state.store, shared=self.others, source="dc1", **options)
 
     def test_takenFromOthers(self):
-        """Another server's copy counts only while the primary is down, and if C{down_policy} extends caches."""
+        """
+        Another server's cached copy of a token is used only if the primary datacenter is unreachable and C{down_policy}
+        extends caches.
+        """
         for is_server, error, policy, found, accessor in (
             (True, NoKnownServers(), "extend-cache", SHARED, "shared"),
             (True, NoKnownServers(), "deny", SHARED, UNKNOWN_ACCESSOR),
@@ -401,7 +424,10 @@ class SecondaryTests(_ResolverTestCase):
             self.assertEqual([event["log_level"] for event in events].count(LogLevel.error), errors)
 
     def test_notTakenFromOthers(self):
-        """A copy does not replace a token that is cached here, or one that the primary refuses."""
+        """
+        Another server's copy of a token is not used if the token is cached here, or if the primary datacenter refuses
+        it.
+        """
         self.server()
         self.accessor()
         self.later(NoKnownServers())
@@ -410,7 +436,7 @@ class SecondaryTests(_ResolverTestCase):
         self.failureResultOf(self.begin("new"), ACLNotFound)
 
     def test_copyComesLater(self):
-        """A token that nobody had at first is looked for again."""
+        """A token that no other server had during an outage works two seconds later, when one of them has a copy."""
         self.server()
         self.response, self.others.found = NoKnownServers(), None
         self.assertEqual(self.accessor(), UNKNOWN_ACCESSOR)
@@ -419,7 +445,10 @@ class SecondaryTests(_ResolverTestCase):
         self.assertEqual(self.accessor(), "shared")
 
     def test_passedOn(self):
-        """The others hear of a new, changed or deleted token, and of an unchanged one now and then."""
+        """
+        The other servers are told to refresh a token that is new, changed or deleted, and an unchanged one after
+        C{SHARE_SECONDS}. They are not told of an invented token.
+        """
         self.server()
         changed = replace(TOKEN, description="changed")
         for response, seconds, count in ((TOKEN, 0, 1), (TOKEN, 31, 1), (changed, 31, 2), (changed, SHARE_SECONDS, 3)):
@@ -470,7 +499,9 @@ class SecondaryTests(_ResolverTestCase):
             self.failureResultOf(self.begin(), ACLNotFound)
 
     def test_givenToOthers(self):
-        """A server gives only a token that it has cached, and that has not expired."""
+        """
+        C{cached} returns a token with its policies, for other servers, only if the token is cached and has not expired.
+        """
         self.server()
         self.response = replace(TOKEN, expiration_time=pack_time(10**18))
         self.assertIsNone(self.resolver.cached("secret"))
@@ -480,7 +511,10 @@ class SecondaryTests(_ResolverTestCase):
         self.assertIsNone(self.resolver.cached("secret"))
 
     def test_changedToken(self):
-        """Only the changed token is requested again, and only a refusal ends it."""
+        """
+        C{token_changed} drops a cached token only if the accessor ID matches, in any letter case, and the servers then
+        refuse the token. An outage does not drop it.
+        """
         self.server()
         self.accessor()
         for accessor, response, kept in (
@@ -501,7 +535,10 @@ class DiskTests(_ResolverTestCase):
         self.make(disk=self.disk)
 
     def test_serverCounts(self):
-        """A response replaces the stored permissions, and a refusal deletes them. An outage does not."""
+        """
+        A token's permissions on disk are used during an outage, replaced when a server responds, and deleted when a
+        server refuses the token.
+        """
         self.response = NoKnownServers()
         self.assertEqual((self.accessor(), self.accessor("other")), ("disk", UNKNOWN_ACCESSOR))
         self.later(TOKEN)
@@ -533,7 +570,10 @@ class DiskTests(_ResolverTestCase):
         self.assertNoResult(self.begin())
 
     def test_cacheBeforeDisk(self):
-        """In an outage, what a server has sent in this run counts before other stored permissions."""
+        """
+        In an outage, the permissions that a server has sent since the start are used rather than different ones on
+        disk.
+        """
         self.accessor()
         self.disk["secret"] = STORED
         self.later(NoKnownServers())
@@ -546,7 +586,7 @@ class DiskTests(_ResolverTestCase):
         self.assertEqual(self.disk.cached("secret").accessor, "server")
 
     def test_notStored(self):
-        """A token that a server has sent is extended, also if it is not one to store."""
+        """A token that a server has sent keeps working in an outage even if it is not on disk."""
         self.accessor()
         self.disk.clear()
         self.later(NoKnownServers())
@@ -561,7 +601,10 @@ class DiskTests(_ResolverTestCase):
         return self.successResultOf(waiting).accessor
 
     def test_confirmedOutlastsItem(self):
-        """A token that a server has sent is extended after its item is gone, also if that was in use."""
+        """
+        A token that a server has sent keeps working in an outage after its copy on disk is deleted, even if that copy
+        was in use.
+        """
         for policy, fails_first in product(EXTENDING, (False, True)):
             self.make(disk=self.disk, down_policy=policy)
             self.use_disk_after_server()
@@ -572,7 +615,7 @@ class DiskTests(_ResolverTestCase):
             self.assertEqual([self.accessor(), self.accessor()], ["server"] * 2, (policy, fails_first))
 
     def test_confirmedIsRefused(self):
-        """A refusal ends such a token, also for the next outage."""
+        """A token whose copy on disk was in use stops working once a server refuses it, also in the next outage."""
         self.use_disk_after_server()
         self.response.errback(ACLNotFound())
         self.later(NoKnownServers())
@@ -631,7 +674,10 @@ class DiskTests(_ResolverTestCase):
         self.assertEqual((self.successResultOf(waiting).accessor, self.asked), ("disk", ["TokenRead"]))
 
     def test_refusedAction(self):
-        """After a server has refused an action, the stored permissions are replaced, or else deleted."""
+        """
+        C{update_stored} replaces a stored token's permissions with the server's, or deletes them if no server responds.
+        A token that is not stored causes no request.
+        """
         self.finish(self.resolver.update_stored("other"))
         self.assertEqual(self.asked, [])
         self.finish(self.resolver.update_stored("secret"))
@@ -641,7 +687,10 @@ class DiskTests(_ResolverTestCase):
         self.assertEqual(self.disk, {})
 
     def test_stillDown(self):
-        """Just after a failed request, no request waits for the next one. Later they do again."""
+        """
+        Just after a failed renewal, a request with a stored token does not wait for servers. After
+        C{STILL_DOWN_SECONDS}, requests wait again.
+        """
         for seconds, waits in ((2, False), (2 * STILL_DOWN_SECONDS, True)):
             self.setUp()
             self.response = NoKnownServers()
@@ -664,7 +713,10 @@ class PartTests(SynchronousTestCase):
     """The small parts around the resolver."""
 
     def test_replicated(self):
-        """The primary decides until the replication is done. Without it, only the initial token waits for the state."""
+        """
+        A token is resolved from the local state once tokens are replicated, and by the primary datacenter before that.
+        If the primary cannot resolve it, only the initial token falls back to the state.
+        """
         for is_replicated, primary, token, expected in (
             (True, "primary", "a", "state"),
             (False, "primary", "initial", "primary"),
@@ -676,7 +728,10 @@ class PartTests(SynchronousTestCase):
             self.assertEqual(resolver.authorizer(token).accessor, expected)
 
     def test_shared(self):
-        """Only other servers that know the method are asked. Errors and empty responses do not count."""
+        """
+        C{SharedTokens.find} asks the other servers that support cached tokens, and returns the first response with a
+        token, skipping errors and empty responses.
+        """
         responses = {"empty": ReadResponse(1, ACLTokenResponse()), "full": ReadResponse(1, SHARED.value, 5.0)}
         servers = [SimpleNamespace(name=name, flags={CACHED_TOKENS}) for name in ("own", "failing", *responses)]
         servers.append(SimpleNamespace(name="old", flags=()))
@@ -687,7 +742,7 @@ class PartTests(SynchronousTestCase):
         self.assertEqual(asked, ["failing", "empty", "full"])
 
     def test_proxies(self):
-        """Only the last token of a proxy counts, and only while it is registered."""
+        """C{ProxyTokens} has only the latest token of each proxy, and only while that proxy is registered."""
         registered = {"a", "b"}
         tokens = ProxyTokens(registered.__contains__)
         for proxy, token in (("a", "old"), ("a", "new"), ("b", "other"), ("c", "early")):
@@ -702,7 +757,7 @@ class PartTests(SynchronousTestCase):
         self.assertEqual([tokens.has("new"), tokens.has("other")], [True, False])
 
     def test_manyProxies(self):
-        """The token of a new proxy costs no work for the others."""
+        """Adding the tokens of 100 proxies checks each proxy's registration only once."""
         is_registered = Mock(return_value=True)
         tokens = ProxyTokens(is_registered)
         for number in range(100):

@@ -28,7 +28,10 @@ class SamePermissionsTests(StreamsTestCase):
         return {agent.ask("GET", f"/v1/{path}", headers=headers).status for agent in self.cluster.agents.values()}
 
     def test_spellingOfLinks(self) -> None:
-        """A policy counts however the links to it and to its role spell the IDs."""
+        """
+        A denying policy applies at all agents even if the links to it and to its role spell the IDs in upper case or
+        with misplaced hyphens.
+        """
         deny = self.create("policy", Name="deny", Rules='agent_prefix "" { policy = "deny" }')
         for number, spell in enumerate((str.upper, lambda id: id.replace("-", "") + "----")):
             links = [{"ID": spell(deny)}]
@@ -51,7 +54,10 @@ class SamePermissionsTests(StreamsTestCase):
         self.assertEqual(self.statuses(ID), {200})
 
     def test_accessorInUpperCase(self) -> None:
-        """A token that is deleted through a secondary datacenter ends there at once."""
+        """
+        A token with an upper-case accessor ID is refused by all agents as soon as it is deleted through the secondary
+        datacenter.
+        """
         secret = self.create("token", AccessorID=ID.upper(), Policies=[self.allow])
         self.assertEqual(self.statuses(secret, "catalog/nodes"), {200})
         self.cluster["dc2-server1"].ask("DELETE", f"/v1/acl/token/{ID.upper()}", headers={"X-Consul-Token": ROOT})

@@ -56,14 +56,20 @@ class StoredTests(SynchronousTestCase):
         self.settle()
 
     def test_owners(self):
-        """Only the tokens of the agent and of its services are stored. The anonymous one is never missed."""
+        """
+        Only the tokens of the agent and of its services are stored. C{lacks} is true for any other token except the
+        anonymous one.
+        """
         secrets = ("", "own", "service", "client")
         self.save(*secrets[1:])
         self.assertEqual([*map(self.tokens.use, secrets)], [None, PERMISSIONS, PERMISSIONS, None])
         self.assertEqual([*map(self.tokens.lacks, secrets)], [False, False, False, True])
 
     def test_changed(self):
-        """New permissions apply only when the disk has them. They end with the token's time."""
+        """
+        A stored token has no usable permissions while new ones are being written. Afterwards, the new expiration time
+        applies.
+        """
         self.save("own")
         self.assertFalse(self.tokens.has_expired("own", 9))
         Deferred.fromCoroutine(self.tokens.save("own", TokenPermissions("accessor", "", (), 5)))
@@ -72,7 +78,7 @@ class StoredTests(SynchronousTestCase):
         self.assertEqual([self.tokens.has_expired("own", now) for now in (4, 5)], [False, True])
 
     def test_toVerify(self):
-        """Once in a while, servers are asked about the stored tokens that they have not sent lately."""
+        """C{to_verify} lists a stored token once per interval, unless it is the anonymous token or was just saved."""
         self.save("", "own")
         self.clock.advance(self.items.note_seconds)
         self.assertEqual([self.tokens.to_verify() for _ in range(2)], [["own"], []])
@@ -94,7 +100,10 @@ class StoredTests(SynchronousTestCase):
             self.assertEqual(renew.called, renews)
 
     def test_verified(self):
-        """While the agent runs, one round at a time asks for the tokens. Only a missing one is requested again."""
+        """
+        Stored tokens are verified only while the service runs, and no round starts while another is pending. Only
+        tokens that the servers report as missing are renewed.
+        """
         responses = {"exists": ACLToken(), "empty": None, "deleted": ACLNotFound(), "down": NoLeader()}
         rounds = [list(responses), ["silent"], ["empty"]]
         stored, renewed = SimpleNamespace(on_checked=[], to_verify=lambda: rounds.pop(0)), []
@@ -118,7 +127,10 @@ class DefaultTests(SynchronousTestCase):
     """The tokens for requests without one."""
 
     def test_newDefaults(self):
-        """A reload brings a token that has changed, or that an empty token of the API has hidden."""
+        """
+        C{new_defaults} returns the configured tokens that differ from those in use, including one that was cleared
+        through the API.
+        """
         tokens = AgentTokens({"default": "same", "dns": ""})
         self.assertEqual(tokens.defaults(), {"default": "same"})
         self.assertEqual(tokens.new_defaults({"default": "same", "dns": "new"}), {"dns": "new"})
@@ -197,7 +209,10 @@ class UsageTests(EndpointTestCase):
             self.assertEqual((self.exact(secret), self.asked), (exact, asked))
 
     def test_gaps(self):
-        """Nothing is certain while a server is old, has failed or is suspected, or after one has left."""
+        """
+        No token's last use is reported as exact, and no server is asked, if another server lacks the feature, has
+        failed, is suspected or has left.
+        """
         for change in (
             lambda: self.usage.on_event(None, MemberEvent(EventKind.JOIN, server_member("b"))),
             lambda: self.tell("b", status=MemberStatus.FAILED),

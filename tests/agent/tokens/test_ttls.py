@@ -102,7 +102,10 @@ class ChangeTests(_AgentTestCase):
             self.assertEqual(found, [True, False], (is_server, kind))
 
     def test_countedFromFetch(self):
-        """A token that finds a role or policy in the cache gets only the rest of its TTL."""
+        """
+        A change of a role or policy applies one TTL after it was fetched, also for a token that found it in the cache
+        later.
+        """
         for is_server, kind, others in product((False, True), ("role", "policy"), (10.0, HOUR)):
             agent = _Agent(is_server, **{f"{name}_ttl": 10.0 if name == kind else others for name in REVOKED})
             self.works(agent, "first")
@@ -151,7 +154,10 @@ class ChangeTests(_AgentTestCase):
         self.assertEqual(agent.calls, {"token": 40, "role": 40, "policy": 4})
 
     def test_deletedToken(self):
-        """A token ends when the servers refuse it the policy."""
+        """
+        A cached token fails with L{ACLNotFound} if the servers answer the renewal of its role or policy with that
+        error.
+        """
         agent = _Agent(token_ttl=HOUR)
         self.works(agent)
         agent.error = ACLNotFound()
@@ -159,7 +165,9 @@ class ChangeTests(_AgentTestCase):
         self.failureResultOf(agent.request(), ACLNotFound)
 
     def test_refusalOfAnotherToken(self):
-        """A token that has waited for the request of another one does not share its refusal."""
+        """
+        A token keeps working if it has waited for another token's fetch of the same policy, and that fetch is refused.
+        """
         agent, refusal = _Agent(token_ttl=HOUR, role_ttl=HOUR), Deferred()
         for secret in ("deleted", "secret"):
             self.works(agent, secret)
@@ -261,13 +269,19 @@ class ClusterTests(LoggingTestCase):
         self.assertEqual(self.statuses(token["SecretID"]), [403] * 3)
 
     def test_token(self):
+        """A change of a token applies at client agents and in the secondary datacenter after C{token_ttl}."""
         self.assertApplies("token")
 
     def test_role(self):
+        """A change of a role applies at client agents and in the secondary datacenter after C{role_ttl}."""
         self.assertApplies("role")
 
     def test_policy(self):
+        """A change of a policy applies at client agents and in the secondary datacenter after C{policy_ttl}."""
         self.assertApplies("policy")
 
     def test_policyWithoutReplication(self):
+        """
+        A change of a policy applies after C{policy_ttl} also if the secondary datacenter has no replication token.
+        """
         self.assertApplies("policy", replication="")

@@ -52,14 +52,14 @@ class ProgramTests(TestCase):
         return Deferred.fromCoroutine(handler_of(watch, program_starter(reactor), network)(CHANGE))  # type: ignore[arg-type]
 
     async def test_words(self) -> None:
-        """A program gets one line of JSON, and the index."""
+        """A handler program gets the data as one line of JSON on its input, and the index in C{CONSUL_INDEX}."""
         name = self.mktemp()
         self.assertTrue(await self.run_handler(args=["/bin/sh", "-c", f"cat > {name}; echo $CONSUL_INDEX >> {name}"]))
         with open(name) as file:
             self.assertEqual(file.read(), '{"a":["\\u003c"]}\n7\n')
 
     async def test_shell(self) -> None:
-        """A text is run by a shell."""
+        """A handler that is given as one string is run by a shell, so it may contain a pipe."""
         self.assertTrue(await self.run_handler(handler="cat | grep -q u003c"))
 
     async def test_stopped(self) -> None:
@@ -81,7 +81,7 @@ class ProgramTests(TestCase):
         self.assertEqual([event["log_level"] for event in events if event.get("output") == "why\n"], [LogLevel.error])
 
     async def test_fails(self) -> None:
-        """A program that fails, or does not exist, is a failure."""
+        """A handler reports failure if its program exits with an error, is killed, or does not exist."""
         self.assertFalse(await self.run_handler(args=["/bin/sh", "-c", "exit 3"]))
         self.assertFalse(await self.run_handler(args=["/bin/sh", "-c", "kill -9 $$"]))
         self.assertFalse(await self.run_handler(args=["there-is-no-such-program"]))
@@ -112,12 +112,12 @@ class RequestTests(PeerCase):
         self.assertEqual(headers.getRawHeaders("Content-Type"), ["application/json", "text/x"])
 
     async def test_method(self) -> None:
-        """Any method can be configured."""
+        """An HTTP handler sends its request with the configured method."""
         _, received = await self.sent(method="PUT")
         self.assertEqual(received.requests[0][0], b"PUT")
 
     async def test_refused(self) -> None:
-        """Any status except success is a failure."""
+        """An HTTP handler reports failure for the statuses 302, 404, 429 and 500."""
         for status in (302, 404, 429, 500):
             self.assertFalse((await self.sent(status))[0])
 

@@ -18,7 +18,7 @@ class ConfiguredTests(SynchronousTestCase):
         return configured_watches([{"type": "nodes", **values}])[0]
 
     def test_handlers(self) -> None:
-        """A program with arguments, a text for a shell, or an HTTP request."""
+        """A watch's handler can be configured as a program with arguments, a shell command, or an HTTP request."""
         self.assertEqual(self.one(args=["a", "b"]).program, ("a", "b"))
         self.assertEqual(self.one(args="a b").program, ("a b",))
         shell = self.one(handler="a | b")

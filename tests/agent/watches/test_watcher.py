@@ -81,7 +81,10 @@ class WatcherTests(WatchingCase):
     """L{Watcher} and L{Watchers}."""
 
     def test_job(self) -> None:
-        """A failed handler is reported until it succeeds, also when a query ends without a change."""
+        """
+        A watch's job is reported as failing after its handler has failed, until the handler succeeds. Removing the
+        watch removes the job.
+        """
         self.watch(SERVICES)
         self.watchers.startService()
         (job,) = self.watchers.jobs
@@ -125,7 +128,9 @@ class WatcherTests(WatchingCase):
         self.assertEqual((self.changes, len(self.asked)), ([], 2))
 
     def test_handlerHangs(self) -> None:
-        """A query may wait for long, but a handler that does not end keeps later changes from being handled."""
+        """
+        A watch's job is not reported as failing while its query waits, but it is while its handler has run for an hour.
+        """
         self.watch(SERVICES)
         self.watchers.startService()
         (job,) = self.watchers.jobs
@@ -296,7 +301,9 @@ class WatcherTests(WatchingCase):
         self.assertEqual(len(self.changes), 2)
 
     def test_retries(self) -> None:
-        """After invalid responses, the pauses grow."""
+        """
+        After failed queries, a watch waits five and then ten seconds before it asks again. Stopping leaves no timer.
+        """
         self.watch(SERVICES)
         self.watchers.startService()
         for seconds in (5, 10):
@@ -347,19 +354,19 @@ class CursorsTests(WatchingCase):
     """L{Cursors}."""
 
     def test_damaged(self) -> None:
-        """An unreadable file counts as missing, and is logged."""
+        """A C{watches.json} with invalid content gives an empty cursor."""
         for content in (b"", b"[]", b"{", b'{"a": 7}', b"[" * 100_000):
             (self.directory / "watches.json").write_bytes(content)
             self.assertEqual(Cursors(str(self.directory)).find("a"), Cursor())
 
     def test_none(self) -> None:
-        """Without a data directory, nothing is stored."""
+        """Without a data directory, a cursor is still remembered in memory."""
         cursors = Cursors(None)
         cursors.keep("a", Cursor("d"))
         self.assertEqual(cursors.find("a"), Cursor("d"))
 
     def test_unwritable(self) -> None:
-        """A write error does not stop a watch."""
+        """A cursor is remembered in memory even if its file cannot be written."""
         cursors = Cursors(str(self.directory / "absent"))
         cursors.keep("a", Cursor("d"))
         self.assertEqual(cursors.find("a"), Cursor("d"))

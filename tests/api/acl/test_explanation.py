@@ -103,7 +103,7 @@ class ExplanationTests(ACLTestCase):
         return {"ID": self.it.done("PUT", "/v1/acl/policy", {"Name": name, "Rules": rules, **more})["ID"]}
 
     def test_notations(self) -> None:
-        """Every notation gives the same permissions."""
+        """The same rules give the same permissions, without problems or warnings, in each notation of HCL and JSON."""
         for rules in (
             'acl = "write"\nkey_prefix "a}" { policy = "list" }',
             '/* acl = "deny" */ "acl" = "write" # }\nkey_prefix = { "a}" = { policy = "list" } }',
@@ -116,7 +116,10 @@ class ExplanationTests(ACLTestCase):
             self.assertEqual((explanation["Problems"], explanation["Warnings"]), ([], []))
 
     def test_anyName(self) -> None:
-        """A token learns whether it may write at least one name with a prefix."""
+        """
+        C{authorize-any} says whether a token may write at least one name with a given prefix. An access other than
+        C{write}, or an unknown resource, gets 400.
+        """
         rules = """
             key_prefix "a/" { policy = "write" } key_prefix "a/b/" { policy = "read" }
             key "a/b/c/d" { policy = "write" } service "web" { policy = "write" } operator = "write"
@@ -160,7 +163,10 @@ class ExplanationTests(ACLTestCase):
         self.assertIn('did you mean "key_prefix"', warning)
 
     def test_token(self) -> None:
-        """The strongest rule of all links counts, and names its sources. Those of other datacenters are left out."""
+        """
+        A token's explanation has the strongest rule for each name, with the policies and identities that it comes from.
+        A missing policy, and links limited to another datacenter, cause warnings.
+        """
         writer = self.policy("writer", 'key "a" { policy = "write" } key "b" { policy = "write" }')
         limit = self.policy("limit", 'key "a" { policy = "deny" }')
         role = {"Name": "ops", "Policies": [limit], "NodeIdentities": [{"NodeName": "n1", "Datacenter": "dc1"}]}
@@ -214,7 +220,10 @@ class ExplanationTests(ACLTestCase):
                     self.assertEqual(allows(explanation, question), decision["Allow"], (question, token))
 
     def test_sameServiceTwice(self) -> None:
-        """Saving joins two identities of a service, and keeps the datacenters that they name."""
+        """
+        Two identities for one service are explained as merged: if one is limited to another datacenter, the token has
+        no permissions here.
+        """
         identities = [{"ServiceName": "web"}, {"ServiceName": "web", "Datacenters": ["dc2"]}]
         self.assertEqual(self.it.done("POST", PATH, {"Token": {"ServiceIdentities": identities}})["Permissions"], [])
 
@@ -227,7 +236,7 @@ class ExplanationTests(ACLTestCase):
         self.assertEqual(explanation["Warnings"], ["template new has no effect in dc1"])
 
     def test_invalidStoredPolicy(self) -> None:
-        """The authorizer uses none of a token's policies if it cannot parse one."""
+        """If one of several policies cannot be parsed, the explanation has one problem and no permissions."""
         explanation = explain([RuleSource("policy a", 'acl = "write"'), RuleSource("policy b", "key {")], "dc1")
         self.assertEqual((explanation.permissions, len(explanation.problems)), ((), 1))
 

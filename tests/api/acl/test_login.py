@@ -33,7 +33,7 @@ class LoginTests(ACLTestCase):
         return self.it.say("POST", "/v1/acl/login", {"AuthMethod": "m", "BearerToken": who, **more}, "")
 
     def test_reasonInLog(self) -> None:
-        """Only the log says why the binding rules give nothing."""
+        """A login that no binding rule grants anything gets only "Permission denied", while the log has the reason."""
         for rule, reason in (
             (None, "has no binding rules"),
             ({"Selector": "serviceaccount.name == other"}, "Selector of none of its 1 binding rules"),
@@ -93,7 +93,10 @@ class LoginTests(ACLTestCase):
         self.assertIn("Selector is invalid", self.it.say("PUT", at, {"AuthMethod": "m", "Selector": "x == y"})[1])
 
     def test_methods(self) -> None:
-        """With an auth method, its binding rules and tokens are deleted."""
+        """
+        Deleting an auth method deletes its binding rules and tokens. Deleting it again gets 404, and a method with an
+        unknown type or invalid configuration is refused.
+        """
         rule = self.bind(BindType="service", BindName="web")
         secret = self.login("web")[1]["SecretID"]
         self.assertEqual([one["Name"] for one in self.it.done("GET", "/v1/acl/auth-methods")], ["m"])

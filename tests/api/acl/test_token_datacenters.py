@@ -43,12 +43,12 @@ class CloneTests(_ServersTestCase):
         return self.start(token_datacenters.clone, GLOBAL, dc, {f"clone_{dc}": "copy", **responses})
 
     def test_ownDatacenter(self):
-        """In the agent's own datacenter, nothing is read first."""
+        """A clone in the agent's own datacenter is one request, without reading the token first."""
         self.successResultOf(self.clone("dc1"))
         self.assertEqual(self.sent, ["clone_dc1"])
 
     def test_emptyResponse(self):
-        """A response without a token counts as a missing token."""
+        """A clone fails with L{ACLNotFound} if the read in the named datacenter returns no token."""
         self.failureResultOf(self.clone(read_dc2=found(None)), ACLNotFound)
 
     def test_localTokenOfPrimary(self):
@@ -75,13 +75,22 @@ class DeletionTests(_ServersTestCase):
         self.assertEqual(self.sent, ["delete_dc1"])
 
     def test_failedHere(self):
-        """A token that remains in the agent's datacenter is not reported as missing."""
+        """
+        If the token exists in the agent's datacenter and deleting it there fails, that error is returned instead of
+        "not found".
+        """
         self.failureResultOf(self.delete(read_dc1=found(LOCAL), delete_dc1=NoLeader()), NoLeader)
 
     def test_onlyHere(self):
-        """There is no warning if the named datacenter has responded that it lacks the token."""
+        """
+        Deleting a local token of the agent's datacenter gives no warning if the named datacenter has responded that it
+        lacks the token.
+        """
         self.assertEqual(self.successResultOf(self.delete(read_dc1=found(LOCAL), delete_dc1="id")), "")
 
     def test_notReplicatedYet(self):
-        """A deleted token that the agent's datacenter did not have is not called local."""
+        """
+        A deletion gives no warning if the named datacenter is unreachable, and the agent's datacenter deletes a token
+        that its read did not find.
+        """
         self.assertEqual(self.successResultOf(self.delete(delete_dc2=NoPathToDatacenter(), delete_dc1="id")), "")

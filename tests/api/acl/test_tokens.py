@@ -51,7 +51,7 @@ class BootstrapTests(SynchronousTestCase):
         self.assertEqual(forgotten, [index])
 
     def test_badSecret(self) -> None:
-        """A secret must be a UUID."""
+        """A bootstrap gets 500 if its secret is not a UUID, and 400 if its body is invalid JSON."""
         it = Controlled(initial="")
         self.assertEqual(it.say("PUT", "/v1/acl/bootstrap", {"BootstrapSecret": "x"}, "")[0], 500)
         self.assertEqual(it.say("PUT", "/v1/acl/bootstrap", b"{", "")[0], 400)
@@ -61,7 +61,10 @@ class TokenTests(ACLTestCase):
     """Tokens."""
 
     def test_life(self) -> None:
-        """Made, read, changed, copied, deleted."""
+        """
+        A token can be created, read, updated, cloned and deleted. An update keeps the secret and drops omitted
+        policies, and a deleted token is not found.
+        """
         it = self.it
         policy = it.done("PUT", "/v1/acl/policy", {"Name": "shop", "Rules": 'key "a" { policy = "read" }'})
         made = it.done("PUT", "/v1/acl/token", {"Description": "one", "Policies": [{"Name": "shop"}] * 2})
@@ -100,7 +103,10 @@ class TokenTests(ACLTestCase):
         self.assertEqual(str(self.failureResultOf(done, InvalidRequest).value), "CreateIndex is out of range")
 
     def test_ends(self) -> None:
-        """A token that has ended is not found; its end cannot be moved."""
+        """
+        A token's expiration time cannot be changed, and an update keeps it. An expired token can be neither read nor
+        updated.
+        """
         it = self.it
         made = it.done("PUT", "/v1/acl/token", {"ExpirationTTL": "2m"})
         path = f"/v1/acl/token/{made['AccessorID']}"
@@ -143,7 +149,7 @@ class TokenTests(ACLTestCase):
         self.refused(500, text, "DELETE", "/v1/acl/token/00000000-0000-0000-0000-000000000002")
 
     def test_chosen(self) -> None:
-        """Tokens are found by one thing that they have."""
+        """The list of tokens can be filtered by service name or by policy. Two filters at once are refused."""
         it = self.it
         it.done("PUT", "/v1/acl/token", {"Description": "web", "ServiceIdentities": [{"ServiceName": "web"}]})
         found = it.done("GET", "/v1/acl/tokens?servicename=web")
@@ -152,7 +158,7 @@ class TokenTests(ACLTestCase):
         self.assertEqual(it.say("GET", "/v1/acl/tokens?servicename=web&authmethod=x")[0], 500)
 
     def test_expanded(self) -> None:
-        """An expanded token contains all its policies and roles."""
+        """A token that is read with C{?expanded} includes the rules that its service identity grants."""
         made = self.it.done("PUT", "/v1/acl/token", {"ServiceIdentities": [{"ServiceName": "web"}]})
         shown = self.it.done("GET", f"/v1/acl/token/{made['AccessorID']}?expanded")
         self.assertIn('service "web" {', shown["ExpandedPolicies"][0]["Rules"])
@@ -184,7 +190,10 @@ class PolicyTests(ACLTestCase):
     """Policies and roles."""
 
     def test_policies(self) -> None:
-        """Made, read, changed, deleted."""
+        """
+        A policy can be created, read by ID or name, renamed, listed and deleted. Its former name and a second deletion
+        get 404.
+        """
         it = self.it
         made = it.done("PUT", "/v1/acl/policy", {"Name": "shop", "Rules": 'key "a" { policy = "read" }'})
         path = f"/v1/acl/policy/{made['ID']}"
@@ -198,7 +207,10 @@ class PolicyTests(ACLTestCase):
         self.refused(404, "Cannot find policy to delete", "DELETE", path)
 
     def test_refusedPolicies(self) -> None:
-        """Names, rules and built-in ones."""
+        """
+        A policy without a name, with a name in use or with invalid rules is refused. The built-in C{global-management}
+        cannot be deleted or get other rules.
+        """
         at = "/v1/acl/policy"
         self.refused(500, "Invalid Policy: no Name is set", "PUT", at, {})
         exists = 'Invalid Policy: A Policy with Name "global-management" already exists'
@@ -210,7 +222,10 @@ class PolicyTests(ACLTestCase):
         self.refused(500, text, "DELETE", f"{at}/{MANAGEMENT}")
 
     def test_roles(self) -> None:
-        """A role and its tokens. A policy's new name is visible in the role."""
+        """
+        A role shows the new name of a renamed policy. A token can link to a role by name, and loses that link when the
+        role is deleted.
+        """
         it = self.it
         policy = it.done("PUT", "/v1/acl/policy", {"Name": "shop"})
         made = it.done("PUT", "/v1/acl/role", {"Name": "shops", "Policies": [{"Name": "shop"}]})
@@ -225,7 +240,10 @@ class PolicyTests(ACLTestCase):
         self.assertNotIn("Roles", it.done("GET", f"/v1/acl/token/{token['AccessorID']}"))
 
     def test_authorize(self) -> None:
-        """Whether a request is authorized."""
+        """
+        C{/v1/internal/acl/authorize} says for each question whether the caller's token is allowed. A request with 65
+        questions is refused.
+        """
         asked = [{"Resource": "key", "Segment": "a", "Access": "write"}]
         self.assertEqual(self.it.done("POST", "/v1/internal/acl/authorize", asked), [{**asked[0], "Allow": True}])
         shown = self.it.done("POST", "/v1/internal/acl/authorize", asked, "")
@@ -233,7 +251,10 @@ class PolicyTests(ACLTestCase):
         self.assertEqual(self.it.say("POST", "/v1/internal/acl/authorize", asked * 65)[0], 400)
 
     def test_templates(self) -> None:
-        """Templated policies and their rendered rules."""
+        """
+        The built-in templated policies are listed, and a preview renders the rules for a service name. A preview
+        without a name gets 400.
+        """
         self.assertIn("builtin/service", self.it.done("GET", "/v1/acl/templated-policies"))
         path = "/v1/acl/templated-policy/preview/builtin/service"
         self.assertIn('service "web"', self.it.done("POST", path, {"Name": "web"})["Rules"])

@@ -68,7 +68,7 @@ class MetricsTests(SynchronousTestCase):
             self.assertIn(b"Content-Type: application/json\r\n", answer.head)
 
     def test_accepted(self) -> None:
-        """Any of the accepted types can select Prometheus."""
+        """An C{Accept} header selects the Prometheus format if it lists OpenMetrics or C{text/plain;version=0.4.0}."""
         for accept, wanted in {
             "": False,
             "*/*": False,
@@ -93,7 +93,7 @@ class MembersTests(SynchronousTestCase):
             self.assertEqual(asked.pop(), wanted)
 
     def test_segments(self) -> None:
-        """There is only one network segment."""
+        """Listing members is refused for a named network segment or a partition, and works for C{segment=_all}."""
         asking = Asking()
         for query, status, words in (
             ("segment=a", 500, b"Network segments are not supported in this version of Consul"),
@@ -109,7 +109,10 @@ class MonitorTests(SynchronousTestCase):
     """C{/v1/agent/monitor}."""
 
     def test_asked(self) -> None:
-        """Level and form are parameters; what is logged is the body, piece by piece, of no type."""
+        """
+        C{/v1/agent/monitor} passes C{loglevel} (by default INFO) and C{logjson} on, and streams the log's lines without
+        a content type.
+        """
         asking = Asking()
         asked: list[Any] = []
 
@@ -129,7 +132,7 @@ class MonitorTests(SynchronousTestCase):
             self.assertNotIn(b"Content-Type", answer.head)
 
     def test_metrics(self) -> None:
-        """C{/v1/agent/metrics/stream} is the metrics of each ten seconds, likewise, and never compressed."""
+        """C{/v1/agent/metrics/stream} streams the metrics uncompressed and without a content type, and refuses PUT."""
         asking = Asking()
         self.patch(asking.served.context.introspection, "follow_metrics", lambda: iter([b"{}\n"]))
         answer = asking.ask("GET", "/v1/agent/metrics/stream", accept_encoding="gzip")

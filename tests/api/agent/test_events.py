@@ -58,7 +58,10 @@ class EventTests(SynchronousTestCase):
         self.pool.on_event = self.events.receive
 
     def test_fireAndList(self) -> None:
-        """The answer is the event. The list adds its Lamport time, and has only the index header."""
+        """
+        Firing an event returns the event. The list shows it with its Lamport time, and has an index header but no
+        header about the leader.
+        """
         fired = self.asking.ask("PUT", "/v1/event/fire/a/b?node=a&tag=&ns=x", b"\0\xff")
         shown = {
             "ID": ID,
@@ -77,14 +80,14 @@ class EventTests(SynchronousTestCase):
         self.assertNotIn(b"Knownleader", found.head)
 
     def test_tokens(self) -> None:
-        """A lacking right and an unknown token have different statuses, as in Consul."""
+        """Firing an event gets 403 without the permission, and 500 with an unknown token, as in Consul."""
         asking = Controlled()
         asking.served.context.agent = AgentContext(events=UserEvents("a", dict, lambda: ID))
         self.assertEqual(asking.say("PUT", "/v1/event/fire/x", token=""), (403, "Permission denied"))
         self.assertEqual(asking.say("PUT", "/v1/event/fire/x", token=ID), (500, "ACL not found"))
 
     def test_refused(self) -> None:
-        """In Consul's words and with its statuses."""
+        """Invalid requests to fire or list events get Consul's statuses and error messages."""
         for method, target, body, status, text in (
             ("PUT", "/v1/event/fire/", b"", 400, b"Missing name"),
             ("PUT", "/v1/event/fire/x?tag=a", b"", 500, b"Cannot provide tag filter without service filter"),
@@ -98,7 +101,7 @@ class EventTests(SynchronousTestCase):
             self.assertEqual((answer.status, answer.body), (status, text), target)
 
     def test_waiting(self) -> None:
-        """A list is waited for behind its index."""
+        """A blocking query for the list of events is answered when an event is fired."""
         waiting = self.asking.raw("GET", "/v1/event/list?index=1&wait=10s")
         self.assertIsInstance(waiting, Deferred)
         self.asking.ask("PUT", "/v1/event/fire/x")
@@ -120,7 +123,10 @@ class KeyringTests(SynchronousTestCase):
         return self.asking.ask(method, "/v1/operator/keyring" + query, body)
 
     def test_operations(self) -> None:
-        """Each method is an operation on both pools; only a list has an answer."""
+        """
+        POST installs, PUT uses and DELETE removes a key in both gossip pools, with the given relay factor. GET lists
+        the keys of both pools, or with C{local-only} those of the LAN pool.
+        """
         for method, operation in (("POST", "install"), ("PUT", "use"), ("DELETE", "remove")):
             answer = self.ask(method, "?relay-factor=3", b'{"Key": "AAEC", "Token": "x", "LocalOnly": true}')
             self.assertEqual((answer.status, answer.body), (200, b""))
@@ -133,7 +139,7 @@ class KeyringTests(SynchronousTestCase):
         self.assertEqual(json.loads(self.ask("GET", "?local-only=1").body), [shown])
 
     def test_problems(self) -> None:
-        """The errors of each pool, with the messages of its members."""
+        """If members report failures, listing the keys gets 500 with each pool's error and each member's message."""
         self.pool.results.errors = 1
         self.pool.results.messages = {"b": "no", "a": "never"}
         answer = self.ask("GET")

@@ -46,7 +46,7 @@ class PoolsTests(SynchronousTestCase):
         return answer.status, answer.body
 
     def test_join(self) -> None:
-        """The address is the rest of the path; C{?wan} with a value is another pool."""
+        """A join passes on the rest of the path as the address, and uses the WAN pool only if C{?wan} has a value."""
         for path, wanted in (
             ("10.0.0.1:8301", (["10.0.0.1:8301"], False)),
             ("10.0.0.1?wan", (["10.0.0.1"], False)),
@@ -59,7 +59,7 @@ class PoolsTests(SynchronousTestCase):
             self.assertEqual(self.pools.asked.pop(), wanted)
 
     def test_forceLeave(self) -> None:
-        """C{?wan} and C{?prune} count by being there."""
+        """C{force-leave} treats C{?wan} and C{?prune} as true whenever they are present, whatever their value."""
         for path, wanted in (
             ("a", ("a", False, False)),
             ("a?prune", ("a", False, True)),
@@ -70,7 +70,10 @@ class PoolsTests(SynchronousTestCase):
             self.assertEqual(self.pools.asked.pop(), wanted)
 
     def test_refused(self) -> None:
-        """Why it cannot be is the body."""
+        """
+        A join or C{force-leave} that the pool refuses gets 500 with the reason. A join is also refused without a gossip
+        pool, or with a partition.
+        """
         self.pools.refused = InvalidRequest("nobody")
         for path in ("join/a", "force-leave/a"):
             self.assertEqual(self.put("/v1/agent/" + path), (500, b"nobody"))
@@ -80,7 +83,7 @@ class PoolsTests(SynchronousTestCase):
         self.assertEqual(self.put("/v1/agent/join/a?partition=b"), (400, words))
 
     def test_leave(self) -> None:
-        """The request is answered when the agent has left."""
+        """C{PUT /v1/agent/leave} gets 200 once the agent has left, and GET gets 405."""
         left: Deferred[None] = Deferred()
         self.asking.served.context.agent = AgentContext(leave=lambda: left)
         self.assertEqual(self.asking.ask("GET", "/v1/agent/leave").status, 405)

@@ -28,7 +28,7 @@ class OneServiceTests(AgentTestCase):
         return counter.lines
 
     def test_workIsConstant(self) -> None:
-        """The work does not grow with the agent's other services and checks."""
+        """Reading one service and its health runs about as many lines of code with 30 other services as with none."""
         self.put("service/register", {"Name": "web", "Check": {"TTL": "1h"}})
         self.lines()  # compiles encoders
         alone = self.lines()
@@ -41,7 +41,10 @@ class DottedIDTests(AgentTestCase):
     """IDs with dot segments, sent as clients do that escape no dots."""
 
     def test_changedAndRemoved(self) -> None:
-        """The id in the path is the whole id; its neighbours stay as they are."""
+        """
+        Checks and services with IDs such as C{..} or C{x/../y} can be updated and deregistered by their paths, without
+        affecting the others.
+        """
         ids = [".", "..", "x/../y", "x/./y", "../y", "y/..", "y"]
         for id in ids:
             self.put("check/register", {"ID": id, "Name": "n", "TTL": "1h"})
@@ -59,7 +62,7 @@ class DottedIDTests(AgentTestCase):
         self.assertEqual(self.asking.get("/v1/agent/checks"), {})
 
     def test_otherPaths(self) -> None:
-        """Dot segments elsewhere, and empty ones, are unclean."""
+        """A path with a dot segment outside of the ID, or with an empty segment, is redirected to its clean form."""
         for path, clean in (
             ("../agent/check/pass/a", "/v1/agent/check/pass/a"),
             ("check/../check/pass/a", "/v1/agent/check/pass/a"),
@@ -199,7 +202,10 @@ class AnswerTests(AgentTestCase):
                 self.assertEqual(self.asking.get("/v1/agent/checks")["c"]["Output"], output)
 
     def test_health(self) -> None:
-        """200, 429 and 503 depending on the checks, as JSON or as one word, and 404 for a missing service."""
+        """
+        A service's health gets 200, 429 or 503 for passing, warning or critical checks, as JSON or as one word, and 503
+        in maintenance. A missing service gets 404, and a line break in its ID adds no header.
+        """
         self.put("service/register", {"Name": "web", "Check": {"CheckID": "c", "TTL": "1m", "Status": "passing"}})
         for verb, status, word in (("pass", 200, b"passing"), ("warn", 429, b"warning"), ("fail", 503, b"critical")):
             self.put(f"check/{verb}/c")
@@ -216,7 +222,7 @@ class AnswerTests(AgentTestCase):
         self.assertNotIn(b"\r\nX-B", head)
 
     def test_filters(self) -> None:
-        """Services and checks by a filter over their fields."""
+        """The agent's services and checks can be selected with C{?filter}. A filter on C{Datacenter} gets 500."""
         for name in ("web", "db"):
             self.put("service/register", {"Name": name, "Tags": [name], "Check": {"TTL": "1m"}})
         self.assertEqual([*self.asking.get('/v1/agent/services?filter="db"+in+Tags')], ["db"])
@@ -224,7 +230,10 @@ class AnswerTests(AgentTestCase):
         self.get("services?filter=Datacenter==dc1", 500)
 
     def test_lists(self) -> None:
-        """Lists support only the filter, and one service also a wait time. Consistency modes are ignored."""
+        """
+        The lists of services and checks ignore parameters for consistency and blocking. The read of one service refuses
+        an invalid C{wait} or C{index}.
+        """
         self.put("service/register", {"Name": "web"})
         for path in ("services", "checks"):
             self.get(f"{path}?stale&consistent&wait=x&index=x&max_stale=x")
@@ -273,7 +282,7 @@ class BlockingTests(AgentTestCase):
         self.assertNotEqual(json.loads(found[0].body)["ContentHash"], self.hash)
 
     def test_negativeWait(self) -> None:
-        """A negative time is no time: the default holds."""
+        """A blocking query with a negative C{wait} does not return at once, but waits for a change."""
         _, found = self.wait("&wait=-1s")
         self.agent.clock.advance(1.0)
         self.assertEqual(found, [])

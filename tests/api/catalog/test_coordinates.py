@@ -38,7 +38,10 @@ class CoordinateTests(SynchronousTestCase):
         self.asking.served.clock.advance(PERIOD_SECONDS)
 
     def test_updateAndRead(self) -> None:
-        """An update is answered with nothing, and read as Go writes numbers."""
+        """
+        A coordinate update gets an empty 200 response. A later read has an index header, and the numbers formatted as
+        Go does.
+        """
         answer = self.place("a", VEC)
         self.assertEqual((answer.status, answer.body), (200, b""))
         self.settle()
@@ -48,7 +51,10 @@ class CoordinateTests(SynchronousTestCase):
         self.assertIn(b"X-Consul-Index: ", found.head)
 
     def test_segments(self) -> None:
-        """C{?segment} chooses, the empty one too; a node without coordinates in it is not found."""
+        """
+        C{?segment} selects a node's coordinates by network segment, also if it is empty. A segment without coordinates
+        gets 404 for one node, and an empty list for all nodes.
+        """
         self.place("a", VEC)
         self.place("a", VEC, Segment="alpha")
         self.settle()
@@ -86,7 +92,10 @@ class CoordinateTests(SynchronousTestCase):
             self.assertNotIn(b"X-Consul-Index", answer.head)
 
     def test_near(self) -> None:
-        """C{?near} sorts, C{_agent} is the agent's own node, and C{?dc} of elsewhere is still elsewhere."""
+        """
+        C{?near} sorts nodes by their distance from the named node, or with C{_agent} from the agent's. Other values
+        leave them sorted by name, and an unknown datacenter still gets 500.
+        """
         for node, first in (("a", 0.0), ("b", 5.0), ("c", 1.0)):
             self.place(node, [first, *[0.0] * 7])
         self.settle()

@@ -40,21 +40,21 @@ class NamedPortsTests(AgentTestCase):
         self.assertNotIn("ServicePorts", self.asking.get("/v1/catalog/service/old")[0])
 
     def test_health(self) -> None:
-        """Filters select by C{Port} only, as in Consul."""
+        """A health query shows a service's named ports, but a filter can match only the default port, as in Consul."""
         (instance,) = json.loads(self.instances("Service.Port == 8080").body)  # type: ignore[arg-type]
         self.assertEqual(instance["Service"]["Ports"], PORTS)
         self.assertEqual(self.instances("Service.Port == 9102").body, b"[]")
         self.assertEqual(self.instances("Service.Ports is empty").status, 500)
 
     def test_preparedQuery(self) -> None:
-        """Results of prepared queries have them."""
+        """The result of a prepared query has a service's named ports, and its default port as C{Port}."""
         body = json.dumps({"Name": "q", "Service": {"Service": "web"}}).encode()
         self.assertEqual(self.asking.ask("POST", "/v1/query", body).status, 200)
         (instance,) = self.asking.get("/v1/query/q/execute")["Nodes"]
         self.assertEqual((instance["Service"]["Port"], instance["Service"]["Ports"]), (8080, PORTS))
 
     def test_transaction(self) -> None:
-        """A transaction can register them."""
+        """A transaction can register a service with named ports, whose default port then appears as C{Port}."""
         service = {"ID": "web2", "Service": "web", "Ports": PORTS}
         body = json.dumps([{"Service": {"Verb": "set", "Node": "a", "Service": service}}]).encode()
         self.assertEqual(self.asking.ask("PUT", "/v1/txn", body).status, 200)
@@ -73,7 +73,7 @@ class NamedPortsTests(AgentTestCase):
         self.assertEqual(proposed[-1][1].ops[0].service.service.port, 8080)
 
     def test_writtenBack(self) -> None:
-        """What the catalog answers can be registered again."""
+        """A service with named ports can be registered on another node exactly as the catalog returns it."""
         service = self.asking.get("/v1/catalog/node/a")["Services"]["web"]
         body = json.dumps({"Node": "b", "Address": "10.0.0.2", "Service": service}).encode()
         answer = self.asking.ask("PUT", "/v1/catalog/register", body)
@@ -81,7 +81,7 @@ class NamedPortsTests(AgentTestCase):
         self.assertEqual(len(self.asking.get("/v1/catalog/service/web")), 2)
 
     def test_none(self) -> None:
-        """Null and an empty list mean that there are none."""
+        """A service that is registered with null or an empty list as C{Ports} has no C{ServicePorts} in the catalog."""
         for ports in (None, []):
             body = {"Node": "a", "Address": "127.0.0.1", "Service": {"Service": "one", "Port": 1, "Ports": ports}}
             answer = self.asking.ask("PUT", "/v1/catalog/register", json.dumps(body).encode())
@@ -89,7 +89,7 @@ class NamedPortsTests(AgentTestCase):
             self.assertNotIn("ServicePorts", self.asking.get("/v1/catalog/service/one")[0])
 
     def test_refused(self) -> None:
-        """The agent and the catalog name the fault."""
+        """The agent and the catalog refuse a service that sets both C{Port} and C{Ports}, and say why."""
         both = {"Port": 80, "Ports": PORTS}
         wanted = "Port and Ports cannot both be set"
         self.assertIn(wanted, self.put("service/register", {"Name": "web", **both}, 400))

@@ -37,7 +37,7 @@ class RegistrationTests(SynchronousTestCase):
         return check["Definition"]
 
     def test_obsoleteAddress(self) -> None:
-        """Old clients also send an address when they deregister a node."""
+        """A deregistration may have the field C{Address}, which old clients send. An unknown field gets 400."""
         for name in ("Address", "address"):
             answer = self.asking.ask(
                 "PUT", "/v1/catalog/deregister", json.dumps({"Node": "n", name: "10.0.0.1"}).encode()
@@ -46,7 +46,7 @@ class RegistrationTests(SynchronousTestCase):
         self.assertEqual(self.asking.ask("PUT", "/v1/catalog/deregister", b'{"Node": "n", "Place": ""}').status, 400)
 
     def test_definition(self) -> None:
-        """Unknown fields and invalid durations of a check's definition are ignored."""
+        """A check's definition is accepted without its unknown fields and its durations of a wrong JSON type."""
         self.assertEqual(
             self.definition(HTTP="http://a", Colour="red", IntervalDuration="11s", Interval="10s", TTL=2e9 + 0.5),
             {"HTTP": "http://a", "Interval": "10s", "TTL": 2_000_000_000},
@@ -89,7 +89,9 @@ class RegistrationTests(SynchronousTestCase):
         self.assertEqual(json.loads(response.body)["Services"], [])
 
     def test_peer(self) -> None:
-        """C{?peer} selects only instances."""
+        """
+        C{?peer} changes the queries for a service's instances, and is ignored by the other catalog and health queries.
+        """
         self.register(Service={"Service": "web"}, Check={"CheckID": "c", "ServiceID": "web"})
         for path in ("catalog/service/web", "catalog/connect/web", "health/service/web"):
             self.assertEqual(json.loads(self.asking.ask("GET", f"/v1/{path}?peer=p").body), [])
@@ -107,7 +109,9 @@ class RegistrationTests(SynchronousTestCase):
             self.assertIn(b'"', answers[0])
 
     def test_passing(self) -> None:
-        """C{?passing} is only read by the paths for the health of instances."""
+        """
+        An invalid C{?passing} gets 400 from the health queries for instances, and is ignored by the other queries.
+        """
         for path in ("catalog/service/web", "catalog/connect/web", "health/checks/web"):
             self.assertEqual(self.asking.ask("GET", f"/v1/{path}?passing=perhaps").status, 200)
         for kind in ("service", "connect", "ingress"):
@@ -115,7 +119,10 @@ class RegistrationTests(SynchronousTestCase):
             self.assertEqual((answer.status, answer.body), (400, b"Invalid value for ?passing"))
 
     def test_samenessGroups(self) -> None:
-        """The groups of the Enterprise edition are refused where they would mean something."""
+        """
+        Health queries for instances refuse a sameness group, a feature of Consul Enterprise. An empty value, and the
+        parameter on other queries, are ignored.
+        """
         for kind in ("service", "connect", "ingress"):
             for name in ("sg", "sameness-group"):
                 answer = self.asking.ask("GET", f"/v1/health/{kind}/web?{name}=g")

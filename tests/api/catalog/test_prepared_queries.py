@@ -64,7 +64,10 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(self.asking.get("/v1/query"), [])
 
     def test_executed(self) -> None:
-        """Instances in some order, with what is known of the answer in its head and in its body."""
+        """
+        Executing a prepared query returns its instances, with the index and the consistency level in both the headers
+        and the body.
+        """
         self.create(Name="q")
         answer = self.asking.ask("GET", "/v1/query/q/execute?stale")
         self.assertIn(b"X-Consul-Effective-Consistency: stale\r\n", answer.head)
@@ -86,7 +89,10 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(self.asking.get("/v1/query/none/execute")["Nodes"], [])
 
     def test_parameters(self) -> None:
-        """The limit, the order by distance, and the selection of instances in the mesh."""
+        """
+        Executing a prepared query honors C{limit}, C{connect} and C{near}. An invalid C{limit} or C{connect} gets 500,
+        except that C{explain} ignores C{connect}.
+        """
         self.create(Name="q")
         self.assertEqual(len(self.asking.get("/v1/query/q/execute?limit=1")["Nodes"]), 1)
         self.assertEqual(len(self.asking.get("/v1/query/q/execute?limit=%2B1&connect=0")["Nodes"]), 1)
@@ -105,7 +111,10 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(self.asking.ask("GET", "/v1/query/q/explain?connect=perhaps").status, 200)
 
     def test_asker(self) -> None:
-        """The client's address is that of the connection, or the first one in X-Forwarded-For."""
+        """
+        A query with C{Near} set to C{_ip} lists first the node at the first address in C{X-Forwarded-For}. An invalid
+        header is no error.
+        """
         self.create(Name="q", Service={"Service": "web", "Near": "_ip"})
         for _ in range(5):
             answer = self.asking.ask("GET", "/v1/query/q/execute", x_forwarded_for="10.0.0.2, 10.0.0.1")
@@ -113,7 +122,7 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(self.asking.ask("GET", "/v1/query/q/execute", x_forwarded_for="nonsense").status, 200)
 
     def test_names(self) -> None:
-        """Names may hold slashes, and may be called as the verbs are."""
+        """A prepared query's name may contain a slash, or be the word C{execute}."""
         self.create(Name="a/b")
         self.create(Name="execute")
         for target in ("a/b/execute", "execute/execute", "execute"):
@@ -135,7 +144,10 @@ class QueryTests(SynchronousTestCase):
             self.assertIn(b"Allow: %b\r\n" % allowed, answer.head)
 
     def test_bodies(self) -> None:
-        """A body must be a query and nothing else; without one, nothing is changed to."""
+        """
+        A prepared query with invalid JSON or an unknown field gets 400. An empty query, or an ID that is no UUID, gets
+        500.
+        """
         self.refused(400, "Request decode failed: unexpected EOF", "POST", "/v1/query", b"{")
         self.refused(400, "Request decode failed: EOF", "POST", "/v1/query")
         body = b'{"Service": {"Servers": 1}}'
@@ -170,7 +182,7 @@ class CachedTests(SynchronousTestCase):
         return answer.head, len(json.loads(answer.body)["Nodes"])  # type: ignore[arg-type]
 
     def test_kept(self) -> None:
-        """A cached result is returned until a client requests a newer one."""
+        """A cached result is returned despite a new instance, until a request's C{max-age} is less than its age."""
         head, count = self.run_query()
         self.assertIn(b"X-Cache: MISS\r\n", head)
         self.served.register("n2")
@@ -183,13 +195,13 @@ class CachedTests(SynchronousTestCase):
         self.assertEqual(count, 2)
 
     def test_distinct(self) -> None:
-        """Requests with different answers have their own cache entries."""
+        """Requests that differ in C{limit}, C{connect} or C{near} each have their own cache entry."""
         for query in ("&limit=1", "&connect=true", "&near=n1"):
             self.assertIn(b"MISS", self.run_query(query)[0])
             self.assertIn(b"HIT", self.run_query(query)[0])
 
     def test_absent(self) -> None:
-        """With C{?cached}, a missing query is an ordinary error."""
+        """With C{?cached}, executing a missing query gets 500 with "Query not found"."""
         answer = self.answer("/v1/query/none/execute?cached")
         self.assertEqual((answer.status, answer.body), (500, b"Query not found"))
 
@@ -198,7 +210,10 @@ class RenderedTests(SynchronousTestCase):
     """Cached JSON of instances."""
 
     def test_kept(self) -> None:
-        """An instance is rendered once, and an equal one again. Their memory is limited."""
+        """
+        The JSON of an instance is reused for the same object, but not for an equal one. With a budget for two, only two
+        of three are kept.
+        """
         rendered = RenderedInstances(Budget(15_000))
         first, second = [CheckServiceNode(node=Node(node="n"), service=NodeService()) for _ in range(2)]
         once, again, other = [rendered.render(_instance_json, instance) for instance in (first, first, second)]
