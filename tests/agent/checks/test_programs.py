@@ -70,7 +70,7 @@ class ScriptTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(found), CheckResult(status=CRITICAL, output=output, certain=True))
 
     def test_cannotStart(self) -> None:
-        """A program that is not there is critical, and certainly so."""
+        """A script check whose program does not exist is critical, and the result is marked as certain."""
         result = self.successResultOf(self.make("no-such").run())
         self.assertEqual(result, CheckResult(status=CRITICAL, output="no no-such", certain=True))
 

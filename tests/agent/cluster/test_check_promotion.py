@@ -55,7 +55,10 @@ class PromotionCheckTests(LoggingTestCase):
 
     @slow
     def test_lostPrimary(self):
-        """Every agent responds quickly while the primary is silent, also when the leader is."""
+        """
+        The promotion check responds within seconds at every agent of dc2 while the primary datacenter is silent, and
+        also when dc2's leader is. Once dc2 loses its quorum, the failed voters are a blocker.
+        """
         self.federate(3, acl=acl(enable_token_replication=True))
         check = self.check()
         self.assertEqual((check["Ready"], check["PrimaryResponds"]), (True, True), check)
@@ -83,7 +86,11 @@ class PromotionCheckTests(LoggingTestCase):
 
     @slow
     def test_unreplicatedTokens(self):
-        """Tokens are counted while the primary responds. Later, their loss is reported without a token."""
+        """
+        Without token replication, the check counts the global tokens that a promotion would lose, and still warns of
+        the loss after the primary has failed. An unknown token gets a limited result. A promoted server with an initial
+        management token can create tokens.
+        """
         self.federate(acl=acl())
         self.token('key "a" { policy = "read" }')
         findings = self.check()["Findings"]
@@ -104,7 +111,10 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertEqual(ask(server, "PUT", "acl/token", {}).status, 200)
 
     def test_failingReplication(self):
-        """What the primary has, and the secondary lacks, is named."""
+        """
+        When replication fails, the check reports that, and names the binding rule and counts the tokens that only the
+        primary datacenter has.
+        """
         self.federate(acl=acl(enable_token_replication=True))
         primary = self.cluster["server1"]
         self.assertEqual(ask(primary, "PUT", "acl/auth-method", METHOD).status, 200)
@@ -123,7 +133,10 @@ class PromotionCheckTests(LoggingTestCase):
 
     @slow
     def test_emptyPrimary(self):
-        """A primary that has lost its disk is no obstacle. The age of the replication survives a restart."""
+        """
+        dc2 is ready for promotion after the primary has restarted without its data. The check gives the age of the last
+        replication, even after dc2's server has restarted.
+        """
         self.federate(acl=acl(enable_token_replication=True))
         primary, secondary = self.cluster["server1"], self.cluster["dc2-server1"]
         primary.ask("PUT", "/v1/acl/role", '{"Name": "only-copy"}', {"X-Consul-Token": ROOT})
@@ -174,7 +187,7 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertIn("Upgrade them first", self.refusal("dc2-client1"))
 
     def test_vaultWithoutRoot(self):
-        """A secondary's Vault needs no root engine, but a primary's does."""
+        """A secondary datacenter whose Vault CA has no root PKI backend gets a blocker, because a primary needs one."""
         config = {"address": "http://10.9.9.9:8200", "token": "t", "intermediate_pki_path": "dc2"}
         cluster = self.cluster = MemoryCluster(datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"})
         cluster["dc2-server1"].configuration["connect"] = {"ca_provider": "vault", "ca_config": config}

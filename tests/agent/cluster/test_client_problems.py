@@ -28,7 +28,10 @@ class ReportTests(ProblemsTestCase):
 
     @slow
     def test_clocks(self):
-        """Wrong clocks are one finding at every agent. It survives new servers and a new leader, and ends with them."""
+        """
+        Wrong clocks at two client agents are one finding, at a client and at a server. The finding survives a restart
+        of all servers, and ends, like the reports, once the clocks are right.
+        """
         self.make(3, 2)
         self.client.wall_offset = -30.0
         self.start()
@@ -62,7 +65,10 @@ class ReportTests(ProblemsTestCase):
         self.assertHealthyAfter(5)
 
     def test_disk(self):
-        """The disk of an agent is nearly full, and then hangs."""
+        """
+        The doctor reports a client agent's nearly full disk, then its hanging disk, and nothing once the disk has
+        recovered.
+        """
         self.make()
         disk = self.client.cache_disk = CacheDisk()
         self.start()
@@ -80,7 +86,7 @@ class ReportTests(ProblemsTestCase):
         self.assertHealthyAfter(4)
 
     def test_storedData(self):
-        """A write of the data that an agent stores finds no space."""
+        """The doctor reports a client agent's disk as full when the agent finds no space for its stored data."""
         self.make(connect={"enabled": True})
         disk = self.client.cache_disk = CacheDisk()
         self.start()
@@ -91,7 +97,10 @@ class ReportTests(ProblemsTestCase):
         self.assertFinds("full-disk", "The disk of client1 is full")
 
     def test_job(self):
-        """The report has the name of a job, and not its error."""
+        """
+        The server's diagnosis names a client agent's failing job without its error text. The client's own diagnosis has
+        the text.
+        """
         self.make()
         self.start()
         self.client.agent._reload_job.failed("the secret text", lasting=True)
@@ -111,7 +120,10 @@ class ReportTests(ProblemsTestCase):
         self.assertIn("problems of 1 client agent of Consul or of an older release", self.diagnose()["NotChecked"])
 
     def test_drift(self):
-        """The clocks are compared again later, although the agent has not seen its own one move."""
+        """
+        The doctor reports a clock difference that arises later because the server's clock jumps, although the client's
+        own clock has not.
+        """
         self.patch(problem_sender, "DRIFT_SECONDS", 30.0)
         self.make()
         self.start()
@@ -120,7 +132,10 @@ class ReportTests(ProblemsTestCase):
         self.assertFinds("clock-skew", "The clock of client1 is 5.0 s behind")
 
     def test_olderClient(self):
-        """The leader notices that an agent which cannot report no longer writes."""
+        """
+        An older client agent, which sends no reports, is reported as unsynced while its token is invalid. A client
+        without coordinates is not reported.
+        """
         self.patch(tags, "CLIENT_FEATURES", ())
         self.patch(problem_sender.ProblemSender, "_check", lambda sender: None)
         self.make(clients=2, acl=ACL)
@@ -134,7 +149,7 @@ class ReportTests(ProblemsTestCase):
         self.assertHealthyAfter(30)
 
     def test_closedPort(self):
-        """An agent that reaches no server's RPC port cannot report. Gossip shows that."""
+        """The doctor reports a client agent that cannot reach the server's RPC port, until the port is open again."""
         self.make()
         self.cluster.wire.block("client1", "server1", "TCP", 8300)
         self.server.start()
@@ -151,7 +166,10 @@ class TokenTests(ProblemsTestCase):
         self.start()
 
     def test_serviceToken(self):
-        """The token of a service is deleted. A viewer sees only the names that it may read."""
+        """
+        When a service's token is deleted, the doctor reports the missing permission until the service is registered
+        again. A viewer sees only the names that its token may read.
+        """
         token = self.make_token('service "till" { policy = "write" }')
         service = {"Name": "till", "Check": {"TTL": "1h", "Status": "passing"}}
         self.call(self.client, "PUT", "agent/service/register", service, token["SecretID"])
@@ -169,7 +187,10 @@ class TokenTests(ProblemsTestCase):
         self.assertHealthyAfter(5)
 
     def test_agentToken(self):
-        """An agent whose token was deleted cannot report. The commands of the finding repair that."""
+        """
+        The doctor reports a client agent whose token was deleted, and suggests a token with a node identity. Setting
+        such a token ends the finding.
+        """
         token = self.make_token('node "client1" { policy = "write" }')
         self.call(self.client, "PUT", "agent/token/agent", {"Token": token["SecretID"]})
         self.assertHealthyAfter(5)
@@ -184,7 +205,10 @@ class TokenTests(ProblemsTestCase):
         self.assertHealthyAfter(5)
 
     def test_refusedReports(self):
-        """A report without permission, about no client agent, or with text changes nothing."""
+        """
+        The server refuses a report of problems without permission for the node, about a node that is no client agent,
+        or with too many or invalid values. The diagnosis stays healthy.
+        """
         other = self.make_token('node "other" { policy = "write" }')["SecretID"]
         full = ClientProblem(code="full-disk")
         for error, token, node, problems in (
@@ -203,7 +227,10 @@ class TokenTests(ProblemsTestCase):
         self.assertHealthyAfter(0)
 
     def test_unknownCodes(self):
-        """Unknown codes and names are one finding, which does not show them. It ends without a repetition."""
+        """
+        Problems with unknown codes or names in a report become one finding that does not quote them. The finding ends
+        if the report is not repeated.
+        """
         problems = (
             ClientProblem(code="run-this"),
             ClientProblem(code="failing-job", name="run-this"),
@@ -216,7 +243,7 @@ class TokenTests(ProblemsTestCase):
         self.assertHealthyAfter(40)
 
     def test_recoveryToken(self):
-        """While the servers respond, it gets no diagnosis."""
+        """While the servers respond, the agent recovery token gets status 403 for a diagnosis."""
         self.assertEqual(self.call(self.client, "GET", "txconsul/diagnosis", token=RECOVERY).status, 403)
 
 
@@ -252,7 +279,10 @@ class CertificateTests(ProblemsTestCase):
 
     @slow
     def test_refusedGossip(self):
-        """If gossip uses TLS too, the agent fails. Its certificate is named as the cause."""
+        """
+        With gossip over TLS, both the server and the client report C{tls-refused} for a client whose certificate is
+        from another CA.
+        """
         self.start_with(CLIENT, transports={"lan": "tls"})
         self.client.kill()
         self.client.configuration["tls"] = self.tls(STRANGER)
@@ -262,7 +292,10 @@ class CertificateTests(ProblemsTestCase):
             self.assertFinds("tls-refused", "client1", agent)
 
     def test_refused(self):
-        """The servers find an agent whose certificate they refuse. The agent names it only for its own tokens."""
+        """
+        The server reports a client whose certificate it refuses. The client gives that cause only to its own tokens,
+        and others see C{no-servers}. The client also reports when its certificate has expired.
+        """
         self.start_with(STRANGER)
         self.assertFinds("tls-refused", "client1")
         for token in (ROOT, RECOVERY):
@@ -278,7 +311,10 @@ class GossipKeyTests(ProblemsTestCase):
         return self.server.agent.pools.lan.core.l_times()[2]
 
     def test_missing(self):
-        """An agent lacks a key. Viewers share one query, and no key is shown."""
+        """
+        The doctor reports a client that lacks a gossip key until the key is installed again. Several viewers cause only
+        one gossip query, and a limited viewer sees neither the key nor the node's name.
+        """
         self.make(encrypt=KEY, acl=ACL)
         self.start()
         self.assertIn("gossip keys of all members", self.diagnose()["Checked"])
@@ -298,7 +334,10 @@ class GossipKeyTests(ProblemsTestCase):
         self.assertHealthyAfter(0)
 
     def test_wrong(self):
-        """An agent is started again with another key. It and the servers say so."""
+        """
+        A client that restarts with another gossip key is reported as C{wrong-gossip-key} by the server and by itself.
+        With an unknown token, or once the server is down, the client reports C{no-servers}.
+        """
         self.make(encrypt=KEY, acl=ACL)
         self.start()
         self.client.kill()
@@ -315,7 +354,10 @@ class GossipKeyTests(ProblemsTestCase):
 
     @slow
     def test_wrongAtServer(self):
-        """The key is named as the cause also at the leader, which may be elected again."""
+        """
+        A former leader that restarts with another gossip key is reported as C{wrong-gossip-key} by a client and by
+        itself.
+        """
         self.make(3, encrypt=KEY)
         self.start()
         wrong = self.cluster.leader()
@@ -327,7 +369,10 @@ class GossipKeyTests(ProblemsTestCase):
             self.assertFinds("wrong-gossip-key", wrong.name, agent)
 
     def test_usedWhileMissing(self):
-        """An agent that is cut off by a key does not blame the other members."""
+        """
+        If the cluster switches to a gossip key that one client lacks, both the server and that client name the client
+        as having the wrong key.
+        """
         self.make(clients=2, encrypt=KEY)
         self.start()
         self.call(self.server, "POST", "operator/keyring", {"Key": OTHER_KEY})
@@ -338,7 +383,10 @@ class GossipKeyTests(ProblemsTestCase):
             self.assertFinds("wrong-gossip-key", "client1", agent)
 
     def test_secured(self):
-        """A rotation is no finding, but an agent that does not get the new keys is."""
+        """
+        In a secured cluster, a new gossip key causes no finding, but a client that does not install new keys is
+        reported.
+        """
         self.make(clients=2, secure=True)
         self.start()
         self.token = self.cluster.management_token

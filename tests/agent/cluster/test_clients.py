@@ -21,7 +21,10 @@ class ClientTests(SynchronousTestCase):
         self.cluster.until(lambda: self.client.ask("GET", "/v1/status/leader").json() != "", 30)
 
     def test_asks(self) -> None:
-        """Servers answer the requests to a client agent. Writes at a server can be read there."""
+        """
+        A key written through a client agent can be read at every server and at the client. A missing key gives status
+        404, and an unknown datacenter 500.
+        """
         self.assertEqual(self.client.ask("PUT", "/v1/kv/a", "one").text, "true")
         for server in self.cluster.servers:
             self.assertEqual(server.ask("GET", "/v1/kv/a?raw").text, "one")
@@ -42,7 +45,9 @@ class ClientTests(SynchronousTestCase):
 
     @slow
     def test_registered(self) -> None:
-        """The client's node and services are in the catalog, with a check that follows gossip."""
+        """
+        A service registered at a client agent appears in the catalog, and is no longer passing after the client fails.
+        """
         self.assertEqual(self.client.ask("PUT", "/v1/agent/service/register", SERVICE).status, 200)
         self.cluster.advance(5.0)
         (found,) = self.cluster.servers[0].ask("GET", "/v1/health/service/web?passing").json()
@@ -63,7 +68,7 @@ class ClientTests(SynchronousTestCase):
         cluster.until(lambda: client.ask("GET", "/v1/kv/a").status == 404, 60)
 
     def test_leaves(self) -> None:
-        """When it leaves, its node leaves the catalog."""
+        """When a client agent leaves, it stops and its node is removed from the catalog."""
         self.client.ask("PUT", "/v1/agent/leave")
         self.cluster.advance(30.0)
         self.assertFalse(self.client.is_up)
@@ -89,7 +94,10 @@ class ClientTests(SynchronousTestCase):
         self.assertEqual(list(self.client.ask("GET", "/v1/agent/services").json()), ["web"])
 
     def test_justStarted(self) -> None:
-        """A request that comes before the agent has found a server waits. Without servers, it does so only at first."""
+        """
+        A request at a client agent that has just started waits until a server is found. If there is none, that request
+        fails after some seconds, and later ones fail at once.
+        """
         self.client.kill()
         self.client.start()
         early = self.client.request("GET", "/v1/kv/a")

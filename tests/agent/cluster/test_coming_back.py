@@ -81,7 +81,10 @@ class ComingBackTests(LoggingTestCase):
             self.assertEqual(self.outdated(client, token), [])
 
     def test_quickReboot(self):
-        """The server loses power, and is back before gossip notices. The agent finds out that its stream is lost."""
+        """
+        A client's cached response is current within ten seconds after the server has rebooted so quickly that no
+        connection was closed.
+        """
         cluster = MemoryCluster(1, 1)
         server, client, path = cluster["server1"], cluster["client1"], "health/service/web?cached"
         keep_gossip_files(self, server)
@@ -109,7 +112,10 @@ class ComingBackTests(LoggingTestCase):
         self.assertIn("web", ask(client, "GET", path).json())
 
     def test_quiet(self):
-        """With a leader, an agent does not ask for it, and a request that keeps failing causes no signal."""
+        """
+        While there is a leader, a client agent asks for it only if a watch keeps failing. The failing watch is retried
+        at most six times a minute, and "The servers are back" is never logged.
+        """
         watch = {"type": "key", "key": "k", "datacenter": "nowhere", "args": ["handler"]}
         for watches, most in (([], 0), ([watch], 6)):
             cluster = self.start(1, 1, watches=watches)

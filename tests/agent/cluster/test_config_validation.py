@@ -51,7 +51,10 @@ class ValidationTests(MeshTestCase):
         self.assertRegex(self.problem(text + b"Colour = 1"), "^line 1003: ")
 
     def test_otherEntries(self) -> None:
-        """A write or a deletion that conflicts with other entries is refused with the error of the real one."""
+        """
+        Validating a write or deletion that conflicts with other config entries gives the same error as the real write
+        or deletion.
+        """
         self.assertEqual(self.problem(SPLITTER), self.ask("PUT", "config", SPLITTER, 500).body.decode())
         self.ask("PUT", "config", DEFAULTS)
         self.ask("POST", PATH, SPLITTER)
@@ -68,7 +71,7 @@ class ValidationTests(MeshTestCase):
             self.assertIn("service:write", self.problem(DEFAULTS, query, token))
 
     def test_roundTrip(self) -> None:
-        """The entry of a response means the same as the one that was sent, so it can be written in its place."""
+        """Validating the normalized config entry from a validation's response returns that entry unchanged."""
         self.write("proxy-defaults", "global", Config={"protocol": "http"})
         same = 0
         for entry, _ in HASHES:

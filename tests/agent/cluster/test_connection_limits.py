@@ -75,7 +75,10 @@ class LimitTests(Files):
         return re.findall(rb"HTTP/1.1 (\d+)", client.received)
 
     def test_livez(self) -> None:
-        """At either limit, a probe passes although idle connections fill the reserve. Nothing else is served."""
+        """
+        When the HTTP port is at its limit per client or in total, C{/livez} is still served, even though idle
+        connections fill the reserve. Other requests are refused, and the idle reserved connections are closed later.
+        """
         other = b"GET /v1/agent/self HTTP/1.1\r\nHost: a\r\n\r\n"
         for limit, refusal in ((3, b"429"), (0, b"503")):
             self.start(limits={"http_max_conns_per_client": limit})

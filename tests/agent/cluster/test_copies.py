@@ -43,15 +43,22 @@ class CopyTests(OperatedTestCase):
 
     @slow
     def test_securedClient(self):
+        """
+        In a secured cluster, the doctor reports a copy of a client agent with both addresses for as long as the copy
+        runs.
+        """
         cluster = self.start(3, 2)
         self.check(cluster["client1"], cluster["client2"])
 
     @slow
     def test_securedServer(self):
+        """
+        In a secured cluster, the doctor reports a copy of a follower with both addresses for as long as the copy runs.
+        """
         self.check(self.start(3, 1) and self.followers()[0], self.leader())
 
     def test_onlyServer(self):
-        """The copy meets only client agents."""
+        """The doctor reports a copy of the only server, although the copy has joined through a client agent."""
         cluster = self.start_open(1, 1)
         self.check(cluster["server1"], cluster["server1"], retry_join=["client1"])
 
@@ -87,11 +94,18 @@ class CopyTests(OperatedTestCase):
 
     @slow
     def test_originalPauses(self):
+        """
+        A copy that starts while a server is paused replaces it in the member lists only until that server resumes.
+        """
         for seed in seeds("copies", 10):
             self.check_original_returns(seed, MemoryAgent.pause)
 
     @slow
     def test_originalCutOff(self):
+        """
+        A copy that starts while a server is cut off replaces it in the member lists only until the network is repaired.
+        """
+
         def cut_off(agent, seconds):
             self.cluster.part([agent.name], {*self.cluster.agents, "copy"} - {agent.name})
             self.cluster.clock.callLater(seconds, self.cluster.mend)
@@ -142,7 +156,10 @@ class CopyTests(OperatedTestCase):
 
     @slow
     def test_otherName(self):
-        """A copy that has the host's name is found by its node ID. An agent that was renamed is none."""
+        """
+        The doctor reports a copy with another node name, since it has the same node ID. An agent that was merely
+        renamed is not reported.
+        """
         cluster = self.start_open(1, 2)
         self.check(cluster["client1"], cluster["server1"], node_name="other")
         cluster["client2"].kill()
@@ -151,7 +168,7 @@ class CopyTests(OperatedTestCase):
         self.assertEqual(self.findings(cluster["server1"], 0), [])
 
     def test_ownID(self):
-        """A copy with another name is none after it has started again with a node ID of its own."""
+        """The doctor stops reporting a copy with another name once the copy restarts with its own node ID."""
         cluster = self.start_open(1, 1)
         copy = self.copy(cluster["client1"], node_name="other")
         self.assertEqual(len(self.findings(cluster["server1"])), 1)
@@ -173,7 +190,10 @@ class CopyTests(OperatedTestCase):
         self.assertEqual((self.findings(server), len(set(asked))), ([], 2))
 
     def test_permission(self):
-        """The addresses are hidden with the name."""
+        """
+        For a token that may not read nodes, the finding about a copied agent has neither the node's name nor its
+        addresses.
+        """
         cluster = self.start(1, 1)
         server = cluster["server1"]
         self.ask(server, "PUT", "/v1/acl/policy", {"Name": "operator", "Rules": 'operator = "read"'})

@@ -25,14 +25,20 @@ class CorrectedAddressTests(SynchronousTestCase):
 
     @slow
     def test_services_stay(self):
-        """The leader keeps its services while gossip still has the member as left at the wrong address."""
+        """
+        The services of a client that has restarted with a corrected address stay in the catalog while gossip still
+        lists the member as left.
+        """
         self.cluster.advance(26)
         self.assertEqual({one["Name"]: one["Status"] for one in self.get("agent/members")}["client1"], 3)
         self.assertEqual(len(self.get("catalog/service/shop")), 1)
 
     @slow
     def test_forgotten(self):
-        """If it never joins, its node is deregistered when gossip forgets the member."""
+        """
+        If the client stops before it has joined again, its service is removed from the catalog when the member is
+        pruned.
+        """
         self.client.kill()
         self.assertEqual(len(self.get("catalog/service/shop")), 1)
         self.server.ask("PUT", "/v1/agent/force-leave/client1?prune")

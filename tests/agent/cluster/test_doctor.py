@@ -58,7 +58,7 @@ class DoctorTests(SynchronousTestCase):
             self.assertIn(b"Not checked:\n- backups: the leader has no snapshot_agent", outcome.out)
 
     def test_slowDisk(self) -> None:
-        """The syncs of one server take 400 ms."""
+        """The doctor names a server whose disk syncs take 400 ms, and shows the duration."""
         cluster = self.start()
         slow = next(server for server in cluster.servers if not server.leads)
         slow.disk.sync_seconds = lambda: 0.4
@@ -71,7 +71,7 @@ class DoctorTests(SynchronousTestCase):
         self.assertGreaterEqual(int(took[1]), 400)
 
     def test_fullDisk(self) -> None:
-        """One disk has no room."""
+        """The doctor names a server whose disk is full."""
         cluster = self.start()
         full = next(server for server in cluster.servers if not server.leads)
         full.disk.full = True
@@ -80,7 +80,9 @@ class DoctorTests(SynchronousTestCase):
         self.assertFinds(cluster["client1"], ("full-disk", f"The disk of {full.name} is full"))
 
     def test_lostQuorum(self) -> None:
-        """Two of three servers are down."""
+        """
+        With two of three servers down, the doctor reports the lost quorum at the last server and at a client agent.
+        """
         cluster = self.start()
         cluster["server2"].kill()
         cluster["server3"].kill(silent=True)
@@ -90,27 +92,27 @@ class DoctorTests(SynchronousTestCase):
         self.assertIn(b"server2 (10.0.0.2:8300)", self.examine(cluster["server1"]).out)
 
     def test_serverDown(self) -> None:
-        """One of three servers is down. The others go on, and autopilot does not remove it."""
+        """The doctor reports one failed server of three, with its address, while autopilot does not remove it."""
         cluster = self.start(autopilot={"cleanup_dead_servers": False})
         cluster["server3"].kill()
         cluster.advance(60)
         self.assertFinds(cluster["client1"], ("server-down", "Server server3 (10.0.0.3:8300) has failed"))
 
     def test_justKilled(self) -> None:
-        """A server was killed a moment ago, and gossip has not noticed it: one finding, and none about firewalls."""
+        """A server that was just killed gives only the finding C{server-down}, even before gossip has noticed."""
         cluster = self.start()
         killed = next(server for server in cluster.servers if not server.leads)
         killed.kill()
         self.assertFinds(cluster["client1"], ("server-down", f"Server {killed.name} ({killed.address}:8300) does not"))
 
     def test_clockSkew(self) -> None:
-        """One clock is a quarter of an hour ahead."""
+        """The doctor names a server whose clock is 900 seconds ahead."""
         cluster = self.start()
         cluster["server2"].wall_offset = 900.0
         self.assertFinds(cluster["client1"], ("clock-skew", "The clock of server2 is 900.0 s ahead of that of"))
 
     def test_blockedUDP(self) -> None:
-        """A firewall drops UDP between two servers. Indirect pings hide this from the list of members."""
+        """The doctor reports UDP that is blocked between two servers, until the block is removed."""
         cluster = self.start()
         cluster.wire.block("server1", "server2", "UDP", 8301)
         cluster.advance(120)
@@ -122,7 +124,10 @@ class DoctorTests(SynchronousTestCase):
         self.assertEqual(self.examine(cluster["server1"]).status, 0)
 
     def test_closedPort(self) -> None:
-        """A firewall drops connections between two servers, in one direction and to one port."""
+        """
+        The doctor names both servers, the port and its purpose when a firewall drops TCP connections from one server to
+        another.
+        """
         for port, purpose in ((8300, "server RPC"), (8301, "gossip")):
             cluster = self.start()
             cluster.wire.block("server1", "server2", "TCP", port)
@@ -130,7 +135,10 @@ class DoctorTests(SynchronousTestCase):
             self.assertFinds(cluster["client1"], ("closed-port", text))
 
     def test_certificates(self) -> None:
-        """The certificates for other agents and for clients end in five hours."""
+        """
+        The doctor reports the certificates for other agents and for HTTPS five hours before they expire, but not twenty
+        hours before.
+        """
         files = {}
         for name, data in (
             ("ca_file", certificate_pem(CA[0])),
@@ -163,7 +171,9 @@ class DoctorTests(SynchronousTestCase):
             self.assertIn(f"The {purpose} of client1, server1, server2, server3 expires in 5 hours.", causes)
 
     def test_listenerAuthorities(self) -> None:
-        """HTTPS and gRPC have authorities of their own, which have expired."""
+        """
+        The doctor reports the expired CA certificates of HTTPS and gRPC, and says that their clients cannot connect.
+        """
         folder, tls = Path(self.mktemp()), {}
         folder.mkdir(parents=True)
         for name in ("https", "grpc"):
@@ -184,7 +194,9 @@ class DoctorTests(SynchronousTestCase):
             self.assertIn(f"Without it, {protocol} clients cannot connect", text)
 
     def test_oddName(self) -> None:
-        """A member's name neither controls the terminal, nor adds to the command for copying."""
+        """
+        The doctor replaces control characters in a member's name, and quotes the name in the command that it suggests.
+        """
         cluster = self.start()
         odd = cluster.add(server=False)
         odd.configuration["node_name"] = "a; echo b\x1b[2J"
@@ -198,7 +210,7 @@ class DoctorTests(SynchronousTestCase):
         self.assertRegex(out, r"Since [-0-9]+ [:0-9]+ UTC, for \d+s\.")
 
     def test_meshAuthority(self) -> None:
-        """The root certificate of the mesh, which lasts ten years, has expired."""
+        """The doctor reports the service mesh's root certificate as expired once the clocks are ten years ahead."""
         cluster = self.start(connect={"enabled": True})
         self.assertEqual(self.examine(cluster["client1"]).status, 0)
         for agent in cluster.agents.values():
@@ -208,7 +220,10 @@ class DoctorTests(SynchronousTestCase):
         self.assertFinds(cluster["client1"], ("expiring-certificate", text))
 
     def test_missingPermission(self) -> None:
-        """The agents have no token, so they may not register their nodes. The command's own token is judged, too."""
+        """
+        The doctor reports an agent that may not register its node. The command also says if its own token lacks
+        C{operator:read} or does not exist.
+        """
         cluster = self.start(acl={"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT}})
         outcome = self.examine(cluster["client1"], f"-token={ROOT}")
         self.assertEqual(outcome.status, 2)
@@ -224,7 +239,10 @@ class DoctorTests(SynchronousTestCase):
         self.assertEqual(cluster["server1"].ask("GET", "/v1/txconsul/requests").status, 403)
 
     def test_requests(self) -> None:
-        """C{top} counts requests and blocking queries by endpoint and client, and counting ends."""
+        """
+        C{/v1/txconsul/requests} counts the requests and blocking queries of an endpoint for the given seconds, and then
+        stops counting. Invalid durations are refused, and C{top -once} prints a table.
+        """
         cluster = self.start()
         server = cluster["server1"]
         server.ask("PUT", "/v1/kv/a", "1")

@@ -151,7 +151,10 @@ class ServerTests(OutageTestCase):
         )
 
     def test_killedLeader(self) -> None:
-        """The server is missed from its failure on, also after its removal and the next election, until it is back."""
+        """
+        A killed leader is reported without a gap: first as down and then as removed, also after another election, until
+        it is back.
+        """
         self.start()
         killed = self.leader
         killed.kill()
@@ -171,7 +174,10 @@ class ServerTests(OutageTestCase):
         self.assertEqual(self.watch()[-1], [])
 
     def test_forceLeave(self) -> None:
-        """An operator gives up a removed server, even when gossip has forgotten it. Two voters remain a finding."""
+        """
+        C{force-leave} ends the finding about a removed server even if gossip has forgotten it, which leaves only
+        C{two-voters}. A second C{force-leave} fails.
+        """
         self.start()
         killed = self.followers[0]
         killed.kill()
@@ -197,7 +203,7 @@ class ServerTests(OutageTestCase):
         self.assertEqual(self.watch(5)[-1], ["two-voters"])
 
     def test_forceLeaveFirst(self) -> None:
-        """A failed server that the operator removes, not autopilot, is not missed."""
+        """A failed server that the operator removes with C{force-leave} is not reported as C{removed-server}."""
         self.start(autopilot={"cleanup_dead_servers": False})
         killed = self.followers[0]
         killed.kill()
@@ -206,7 +212,10 @@ class ServerTests(OutageTestCase):
         self.assertEqual(self.watch(10)[-1], ["two-voters"])
 
     def test_replaced(self) -> None:
-        """A new server ends the finding for good. One that leaves gracefully is none."""
+        """
+        A new server ends the finding about a removed one. When the new server leaves gracefully, only C{two-voters} is
+        reported.
+        """
         self.start()
         self.followers[0].kill()
         self.cluster.advance(40)
@@ -219,7 +228,10 @@ class ServerTests(OutageTestCase):
         self.assertEqual(problems(self.diagnosis()), ["two-voters"])
 
     def test_successorFirst(self) -> None:
-        """A server is not missed if its successor was started first. The next one that fails is."""
+        """
+        A failed server is not reported as removed if its replacement was added beforehand. The next server that fails
+        is reported.
+        """
         self.start()
         old = self.followers
         self.add()
@@ -241,7 +253,10 @@ class ServerTests(OutageTestCase):
         self.assertEqual(problems(self.diagnosis()), ["two-voters"])
 
     def test_allRestarted(self) -> None:
-        """A removed server is still missed when all others were restarted, also if one of their files is damaged."""
+        """
+        The finding about a removed server survives a restart of all other agents, even if one server's file is damaged.
+        C{force-leave} deletes the file.
+        """
         root = Path(self.mktemp()).absolute()
 
         def stores(**fields: Any) -> Stores:
@@ -266,7 +281,10 @@ class ServerTests(OutageTestCase):
         self.assertFalse((root / others[1].node_id / FILE_NAME).exists())
 
     def test_paused(self) -> None:
-        """Whichever server the client agent uses is paused: a new token is still checked, and the server named."""
+        """
+        If the server that a client agent uses is paused, a token that is not cached still gets a diagnosis, which names
+        that server until it resumes.
+        """
         self.start()
         token = self.new_token()
         assert self.client.agent is not None
@@ -278,7 +296,7 @@ class ServerTests(OutageTestCase):
         self.assertEqual(self.watch(40, token)[-1], [])
 
     def test_cancelledReport(self) -> None:
-        """A report is given up while it tries ports, as when its caller's connection ends. That logs no error."""
+        """Cancelling an agent's report while it probes a silent server logs no error."""
         self.start()
         self.followers[0].kill(silent=True)
         self.leader.agent.server.context.agent.examiner.report(ALLOW_ALL).cancel()
@@ -287,7 +305,10 @@ class ServerTests(OutageTestCase):
         self.assertEqual(self.flushLoggedErrors(), [])
 
     def test_lostQuorum(self) -> None:
-        """The finding stays for as long as the outage, and after the cached token has expired."""
+        """
+        The finding C{lost-quorum} stays throughout an outage of two servers, even for a token that is not cached, and
+        ends when they return.
+        """
         self.start()
         old, new = self.new_token(), self.new_token()
         self.diagnosis(old)
@@ -329,7 +350,10 @@ class ServerTests(OutageTestCase):
         self.assertEqual(self.watch(NOTICE_SECONDS + COORDINATES_SECONDS, new)[-1], [])
 
     def test_downPolicyDeny(self) -> None:
-        """With C{down_policy = "deny"}, an expired entry of the cache is not used."""
+        """
+        With C{down_policy = "deny"}, a token whose cache entry has expired gets only a limited diagnosis while the
+        server is down.
+        """
         self.start(1, acl={**ACL, "down_policy": "deny"})
         token = self.new_token()
         self.assertFalse(self.diagnosis(token)["Limited"])
@@ -367,7 +391,10 @@ class JobTests(OutageTestCase):
     """Jobs of the leader fail, and are repaired."""
 
     def test_backup(self) -> None:
-        """The directory of the backups is gone."""
+        """
+        While the backup directory is missing, the doctor reports a critical failing job with the error and a stable
+        start time. The finding ends when the directory is back.
+        """
         folder = Path(self.mktemp()).absolute()
         folder.mkdir(parents=True)
         self.start(snapshot_agent={"snapshot": {"interval": "10s"}, "local_storage": {"path": str(folder)}})
@@ -399,7 +426,10 @@ class JobTests(OutageTestCase):
         self.assertNotIn("hush", str(hidden))
 
     def test_peer(self) -> None:
-        """The server of a peer is killed. Only a token with C{peering:read} learns the peer's name."""
+        """
+        The doctor reports a failing job while a cluster peer is down or cannot store updates. A token without
+        C{peering:read} does not see the peer's name.
+        """
         self.start(1, 1, ("dc1", "dc2"), encrypt=KEY, retry_join_wan=[], primary_datacenter="")
         blind, peer = self.new_token('operator = "read" peering = "deny"'), self.cluster["dc2-server1"]
         token = self.put("peering/token", {"PeerName": "hush"}, method="POST")["PeeringToken"]
@@ -427,7 +457,10 @@ class ReplicationTests(OutageTestCase):
 
     @slow
     def test_sourceDown(self) -> None:
-        """The source fails, and comes back."""
+        """
+        While the source datacenter is down, the doctor reports it as unreachable, with the failing replications as
+        consequences. The finding ends when the source returns.
+        """
         self.start(1, 1, ("dc1", "dc2"), encrypt=KEY)
         source, server = self.leader, self.cluster["dc2-server1"]
         self.put("kv/global/a", "1")
@@ -495,7 +528,10 @@ class DatacenterTests(OutageTestCase):
 
     @slow
     def test_other(self) -> None:
-        """A server of the other datacenter checks the token and examines, also without a leader."""
+        """
+        A diagnosis with C{?dc=dc2} describes dc2 and needs a token that is valid there. The diagnosis still reports
+        failed servers, the lost quorum and finally that no server responds.
+        """
         self.start(3, 1, ("dc1", "dc2"), encrypt=KEY)
         self.cluster.advance(20)
         diagnosis = self.diagnosis(query="?dc=dc2")

@@ -60,7 +60,10 @@ class MeshWriteTests(MeshTestCase):
         return self.ask("GET", "catalog/node/client1").json()["Services"]["p"]["Proxy"]
 
     def test_registrations(self) -> None:
-        """New and changed settings are refused; unchanged and removed ones are not."""
+        """
+        Registering a proxy with new or changed Envoy JSON or extensions needs C{mesh:write}. Keeping or removing
+        existing Envoy JSON does not.
+        """
         self.assertEqual(self.register(Config={"envoy_stats_tags": ["a=b"], KEYS[0]: ""}), [True] * 4)
         for fields in (*({"Config": {key: "{}"}} for key in KEYS), {"Upstreams": upstream(envoy_cluster_json="{}")}):
             self.assertEqual(self.register(**fields), [False] * 4, fields)
@@ -88,7 +91,10 @@ class MeshWriteTests(MeshTestCase):
         self.assertEqual(self.register(**harmless), [True] * 4)
 
     def test_headers(self) -> None:
-        """A stored header can stay, but cannot go to another service or into the response."""
+        """
+        A router or splitter needs C{mesh:write} to put an environment variable into a header. Without it, a stored
+        header can stay, but cannot move to another service or into the response.
+        """
         self.write("proxy-defaults", "global", Config={"protocol": "http"})
         for kind, wrap in (
             ("service-router", lambda to: {"Routes": [{"Destination": to}]}),
@@ -121,7 +127,10 @@ class MeshWriteTests(MeshTestCase):
         self.assertTrue(self.allowed("config", {**entry, "EnvoyExtensions": [LUA]}))
 
     def test_merged(self) -> None:
-        """The agent puts the values of config entries into the catalog with the service's token."""
+        """
+        Envoy settings from config entries are merged into a proxy's catalog entry, although the service's token lacks
+        C{mesh:write}.
+        """
         self.register(Upstreams=upstream())
         logs = {"Enabled": True, "Type": "file", "Path": "/a", "TextFormat": VARIABLE}
         config = {KEYS[1]: "{}", "envoy_statsd_url": "$A"}
@@ -138,7 +147,10 @@ class MeshWriteTests(MeshTestCase):
 
     @slow
     def test_lostFromCatalog(self) -> None:
-        """A proxy that the agent has accepted returns to the catalog, and keeps its settings at the agent."""
+        """
+        If a proxy is removed from the catalog after its token has lost C{mesh:write}, the agent registers it again
+        without its Envoy JSON, logs that, and keeps the JSON locally.
+        """
         path, rules = f"acl/policy/{self.policy['ID']}", self.policy["Rules"]
         self.ask("PUT", path, {"Name": "own", "Rules": rules + ' mesh = "write"'})
         config = {KEYS[0]: "{}", "protocol": "http"}

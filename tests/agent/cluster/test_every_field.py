@@ -210,7 +210,10 @@ class CatalogTests(FieldsTestCase):
             self.assertHas(found["Checks"][0], check, "the UI's node")
 
     def test_routes(self):
-        """Each route has them, at a server and at a client agent; so do the stream and its updates."""
+        """
+        Every field of a node, service and check in the catalog is returned by the catalog, health and UI routes, at a
+        server and at a client agent, and by streaming.
+        """
         self.start()
         for variant in VARIANTS:
             self.register(variant)
@@ -220,7 +223,7 @@ class CatalogTests(FieldsTestCase):
             self.assertStreamed()
 
     def test_preparedQuery(self):
-        """A prepared query returns them."""
+        """A prepared query returns every field of a registered node, service and check."""
         self.start()
         self.ask(self.client, "POST", "query", {"Name": "near", "Service": {"Service": "web"}})
         for variant in VARIANTS:
@@ -228,7 +231,10 @@ class CatalogTests(FieldsTestCase):
             self.assertInstance(self.get(self.client, "query/near/execute")["Nodes"][0], "a prepared query")
 
     def test_watches(self):
-        """The handlers of watches get them."""
+        """
+        Watches pass every field of a node, service and check to their handlers, except the check fields in
+        C{NOT_WATCHED}.
+        """
         self.start()
         for variant in VARIANTS:
             self.register(variant)
@@ -237,7 +243,7 @@ class CatalogTests(FieldsTestCase):
             self.assertHas(only(self.watched(type="nodes"), Node="rack"), self.node, "a watch")
 
     def test_transaction(self):
-        """A transaction writes and reads them."""
+        """A transaction writes and reads every field of a node, a service and a check."""
         self.start()
         for variant in VARIANTS.values():
             self.node, self.service, self.check = (
@@ -303,7 +309,7 @@ class AgentTests(FieldsTestCase):
         )
 
     def test_routes(self):
-        """The agent's routes have them, and so has the catalog."""
+        """Every field of a service that is registered at an agent appears in the agent's routes and in the catalog."""
         self.start()
         for variant in VARIANTS.values():
             self.ask(self.client, "PUT", "agent/service/register", filled(ServiceDefinition, VALUES | variant))
@@ -327,7 +333,9 @@ class AgentTests(FieldsTestCase):
                 self.assertHas(only(found, CheckID=written["CheckID"]), written, where)
 
     def test_configurationFile(self):
-        """A configuration file can set them."""
+        """
+        The fields of a service that is defined in the configuration appear in the agent's routes and in the catalog.
+        """
         self.start()
         for variant in VARIANTS.values():
             absent = ["AccessLogs", "EnvoyExtensions", "ParsedFromCheck", "CentrallyConfigured", "PeerMeta"]
@@ -339,7 +347,10 @@ class AgentTests(FieldsTestCase):
             self.assertRegistered(values)
 
     def test_dataDirectory(self):
-        """The files from which an agent starts again have them, and all fields of a check's definition."""
+        """
+        Every field of a service, a check and a check's definition is read back unchanged from the agent's data
+        directory.
+        """
         for variant in VARIANTS.values():
             service, check, definition = (
                 from_json(record, filled(record, VALUES | variant)) for record in (NodeService, HealthCheck, CheckType)

@@ -62,7 +62,10 @@ class FailingTests(SynchronousTestCase):
         return response.json()
 
     def test_proportions(self) -> None:
-        """Each instance counts once, with its node and its sidecar; maintenance is no failure; the worst is first."""
+        """
+        The summary counts each instance once, including the checks of its node and sidecar, counts maintenance apart
+        from failures, and lists the worst service first. C{limit}, C{service} and C{node} narrow the lists.
+        """
         healthy = self.failing()
         self.assertEqual((healthy["Services"], healthy["Nodes"], healthy["TotalNodes"]), ([], [], 4))
         for node in "abc":
@@ -140,7 +143,7 @@ class FailingTests(SynchronousTestCase):
             self.assertEqual(columns(found, "Check", "Instances", "Sidecars"), [("web responds", 1, 0)], query)
 
     def test_permissions(self) -> None:
-        """Neither names nor numbers show what the token may not read."""
+        """The summary of failures has neither names nor counts of services and nodes that the token may not read."""
         for node in ("open", "secret"):
             self.register(node, "web", "warning")
             self.register(node, "vault", "critical")
@@ -167,7 +170,10 @@ class FailingTests(SynchronousTestCase):
 
     @slow
     def test_since(self) -> None:
-        """The time is that of the last change of the status. A new output or a refused write does not change it."""
+        """
+        A failing check's C{Since} is the time of its last change of status. A new output or a refused transaction does
+        not change it.
+        """
         self.register("a", "first", "critical")
         start = seconds(self.failing()["Services"][0])
         self.register("a", "web", "warning")
@@ -187,7 +193,7 @@ class FailingTests(SynchronousTestCase):
 
     @slow
     def test_sessionCheck(self) -> None:
-        """A check that follows a session fails when the session ends, though it keeps its index."""
+        """For a check of the type C{session}, C{Since} is the time at which the session was destroyed."""
         self.register("a", "web", "critical")
         start = seconds(self.failing()["Services"][0])
         self.node_check("a", "lock", Type="session", Definition={"SessionName": "lock"})
@@ -199,7 +205,10 @@ class FailingTests(SynchronousTestCase):
 
     @slow
     def test_serversAgree(self) -> None:
-        """A server that was down has the same time, also without a leader."""
+        """
+        A server that was down when a check failed later reports the same C{Since} as the others did, even without a
+        leader.
+        """
         late = next(server for server in self.cluster.servers if not server.leads)
         late.kill()
         self.cluster.advance(2)
@@ -218,7 +227,10 @@ class FailingTests(SynchronousTestCase):
 
     @slow
     def test_restored(self) -> None:
-        """Of a check in a snapshot, it is known that it has been failing at least since the restore."""
+        """
+        After the restore of a snapshot, a failing service has the time of the restore as C{Since}, marked with
+        C{AtLeast}.
+        """
         self.register("a", "web", "critical")
         start = seconds(self.failing()["Services"][0])
         archive = ask(self.client, "GET", "snapshot").body
@@ -231,7 +243,10 @@ class FailingTests(SynchronousTestCase):
 
     @slow
     def test_restartedFromSnapshot(self) -> None:
-        """Of a check in its snapshot, a server knows the time of the first write after it, not that of its restart."""
+        """
+        After a restart from a snapshot, a follower gives the time of the first write after the snapshot as a failing
+        service's C{Since}, not the time of its restart.
+        """
         self.register("a", "web", "critical")
         start = seconds(self.failing()["Services"][0])
         self.put("snapshot", ask(self.client, "GET", "snapshot").body)

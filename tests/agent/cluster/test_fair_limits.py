@@ -68,24 +68,33 @@ class FloodTests(LoggingTestCase):
 
     @slow
     def test_everyAgent(self):
-        """The limits are shared at the leader, at a follower, and through a client agent."""
+        """
+        While other clients flood the leader, a follower or a client agent, requests with a new token are served there
+        at once.
+        """
         cluster = self.start(3, 1, acl=acl(), limits=LIMITS)
         follower = next(server for server in cluster.servers if not server.leads)
         self.check_floods([cluster.leader(), follower, cluster["client1"]])
 
     @slow
     def test_secondary(self):
-        """A secondary datacenter without tokens learns which ones are valid."""
+        """
+        In a secondary datacenter that does not replicate tokens, a valid token is served at once during a flood from
+        other clients.
+        """
         cluster = self.start(1, 0, ("dc1", "dc2"), primary_datacenter="dc1", acl=acl(), limits=LIMITS)
         self.check_floods([cluster["dc2-server1"]])
 
     def test_rpcRate(self):
-        """A client agent shares its own limit."""
+        """Under a client agent's own C{rpc_rate}, a valid token is served at once during a flood from other clients."""
         cluster = self.start(1, 1, acl=acl(), limits={"rpc_rate": 8, "rpc_max_burst": 20})
         self.check_floods([cluster["client1"]])
 
     def test_lookups(self):
-        """A client agent with a limit does not look up any number of invented tokens."""
+        """
+        Of 1,000 invented tokens, a rate-limited client agent looks up only about C{LOOKUPS_PER_SECOND} in a second, and
+        refuses those that would wait too long.
+        """
         cluster = self.start(1, 1, acl=acl(), limits={"rpc_rate": 1, "rpc_max_burst": 5})
         door, asked = cluster["client1"].agent.delegate.rate_limiters.own, cluster["server1"].agent.delegate.door.asked
         before, refused = asked["ACL.TokenRead"], 0
@@ -107,7 +116,10 @@ class FloodTests(LoggingTestCase):
         self.assertEqual(set(statuses), {403, 429})
 
     def test_withoutACLs(self):
-        """All have one share. Renewals and anti-entropy pass a flood of keys and of external registrations."""
+        """
+        Without ACLs, session renewals and an agent's service registration succeed while a flood of key writes and
+        catalog registrations is being limited.
+        """
         cluster = self.start(1, 1, limits=LIMITS)
         client = cluster["client1"]
         session = ask(client, "PUT", "session/create", {"TTL": "10s"}).json()["ID"]
@@ -132,7 +144,7 @@ class FloodTests(LoggingTestCase):
         self.assertEqual(self.lines("source_addr=subscription"), [])
 
     def test_dns(self):
-        """DNS has the share of its token."""
+        """DNS queries with their own token are answered at once while reads with invented tokens flood the server."""
         cluster = self.start(1, 1, acl=acl(), limits=LIMITS)
         ask(cluster["client1"], "PUT", "agent/token/dns", {"Token": self.token(RULES)["SecretID"]})
         self.flood(cluster["server1"], invented(), ("GET", "kv/noise"))
@@ -148,7 +160,10 @@ class FloodTests(LoggingTestCase):
             cluster.advance(1)
 
     def test_eachToken(self):
-        """A token has a limit of its own, also without a total. The counts for C{txconsul top} name it."""
+        """
+        C{token_write_rate} limits a flooding token even without a global limit, and other tokens are still served. The
+        request counts name the limited token.
+        """
         cluster = self.start(acl=acl(), limits={"request_limits": {"mode": "enforcing", "token_write_rate": 2}})
         server, noisy = cluster["server1"], self.token(RULES)
         self.flood(server, itertools.repeat(noisy["SecretID"]))

@@ -76,7 +76,9 @@ class ClientDiskTests(RestartCase):
         self.assertNotIn("api-db", self.catalog())
 
     def test_eachChange(self):
-        """The power is cut after each response."""
+        """
+        Each kind of change to services, checks and maintenance mode survives a power cut right after its response.
+        """
         self.start()
         for change in _CHANGES:
             self.put(*change)
@@ -98,7 +100,10 @@ class ClientDiskTests(RestartCase):
         self.repeat_each_change(lambda data: True)
 
     def test_repeatedAfterKill(self):
-        """A new process does not trust the names that the last one could not sync."""
+        """
+        If the sync of a directory fails and the agent is then killed, the change survives a power cut once it has been
+        repeated at the new process.
+        """
         self.repeat_each_change(lambda data: not data, is_killed=True)
 
     def test_repeatedDeregistration(self):
@@ -141,7 +146,10 @@ class ClientDiskTests(RestartCase):
             self.assertSurvives()
 
     def test_storedAtStop(self):
-        """An agent that stops repeats the changes that have failed."""
+        """
+        Maintenance mode that could not be stored on a full disk is stored when the agent stops after the disk has room
+        again.
+        """
         self.start()
         self.disks.is_full = True
         self.put("maintenance?enable=true")

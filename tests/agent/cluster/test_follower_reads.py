@@ -47,7 +47,10 @@ class ReadTests(ReadTestCase):
     """Reads that do not block."""
 
     def test_readsWrite(self) -> None:
-        """A read sees the write just before it, without waiting for the leader's next message, with fresh headers."""
+        """
+        A read at a replica returns the preceding write within 20 ms, without being forwarded. The headers show a known
+        leader and a last contact of 0.
+        """
         for mode in ("default", "consistent"):
             self.put(mode)
             response = self.cluster.result(self.replica.request("GET", f"/v1/kv/a?raw&{mode}"), 0.02)
@@ -83,13 +86,16 @@ class ReadTests(ReadTestCase):
         self.assertEqual(calls(self.leader, "KVS.Get"), 1)
 
     def test_shared(self) -> None:
-        """Concurrent reads share a request."""
+        """Fifty concurrent reads at a replica cause at most five requests for the leader's read index."""
         before = calls(self.leader, "Status.ReadIndex")
         self.cluster.result(gatherResults([self.replica.request("GET", "/v1/kv/a") for _ in range(50)]))
         self.assertLessEqual(calls(self.leader, "Status.ReadIndex") - before, 5)
 
     def test_busy(self) -> None:
-        """Clients that send one read after the other come to share each request, though they did not start together."""
+        """
+        When 32 clients that start at different times each send 50 reads to a replica, they cause fewer than 60 requests
+        for the leader's read index.
+        """
 
         async def read(times: int) -> None:
             for _ in range(times):
@@ -106,7 +112,10 @@ class ReadTests(ReadTestCase):
         self.assertLess(calls(self.leader, "Status.ReadIndex") - before, 60)
 
     def test_laterRead(self) -> None:
-        """A read that arrives while a request is in flight does not use its index."""
+        """
+        A read that arrives at a replica while an earlier request for the read index is under way still sees the latest
+        write.
+        """
         self.replica.ask("GET", "/v1/kv/a")
         leader, before = self.leader, calls(self.leader, "Status.ReadIndex")
         self.cluster.wire.between(self.replica.name, leader.name, Conditions(delay=0.05))
@@ -121,7 +130,10 @@ class ReadTests(ReadTestCase):
 
     @slow
     def test_consistent(self) -> None:
-        """A default read uses the leader's lease. A consistent one needs the other voters."""
+        """
+        When the leader is cut off from the other voters, a default read at the replica succeeds at first, under the
+        leader's lease. A consistent read fails, and so do default reads after it.
+        """
         leader = self.leader
         self.replica.ask("GET", "/v1/kv/a")
         self.cluster.part([leader.name, self.replica.name], {"server1", "server2", "server3"} - {leader.name})
@@ -130,7 +142,10 @@ class ReadTests(ReadTestCase):
         self.assertEqual(self.replica.ask("GET", "/v1/kv/a").status, 500)
 
     def test_behind(self) -> None:
-        """A replica that is behind forwards: one read after a short wait, the next at once. Then it serves again."""
+        """
+        A replica with a slow disk forwards reads to the leader: the first after a short wait, the next at once. After
+        it has caught up, it serves reads itself.
+        """
         self.replica.disk.sync_seconds = lambda: 2.0
         self.put("2")
         for seconds in (0.5, 0.02):
@@ -143,17 +158,20 @@ class ReadTests(ReadTestCase):
         self.assertEqual(calls(self.leader, "KVS.Get"), 2)
 
     def test_newLeader(self) -> None:
-        """A read waits for the next leader, if this one stands still."""
+        """If the leader is paused, a read at the replica succeeds within seven seconds, long before the pause ends."""
         self.leader.pause(20.0)
         self.assertEqual(self.cluster.result(self.replica.request("GET", "/v1/kv/a?raw"), 7.0).text, "1")
 
     def test_leaderData(self) -> None:
-        """What only the leader knows is read there."""
+        """A replica forwards a request for autopilot's health to the leader."""
         self.assertEqual(self.replica.ask("GET", "/v1/operator/autopilot/health").status, 200)
         self.assertEqual(calls(self.leader, "Operator.ServerHealth"), 1)
 
     def test_uncommittedRestore(self) -> None:
-        """A user's snapshot is not read while no majority has it, also if its index is above the next leader's."""
+        """
+        A replica does not return data from a restored snapshot that no majority has stored, neither before nor after
+        the next election.
+        """
         leader, other = self.leader, MemoryCluster().start()["server1"]
         for _ in range(50):
             other.ask("PUT", "/v1/kv/a", "never committed")
@@ -202,7 +220,10 @@ class BlockingTests(ReadTestCase):
 
     @slow
     def test_behind(self) -> None:
-        """If changes no longer arrive, the leader gets them, with the rest of their wait."""
+        """
+        If a replica cannot store changes, its blocking queries move to the leader: one returns the change, and another
+        returns when its original wait time is over.
+        """
         waiting = self.watch()
         self.leader.ask("PUT", "/v1/kv/b", "1")
         index = self.replica.ask("GET", "/v1/kv/b").index
@@ -247,7 +268,7 @@ class BlockingTests(ReadTestCase):
 
     @slow
     def test_cutOff(self) -> None:
-        """Without a leader they fail, instead of waiting for changes that cannot arrive."""
+        """A blocking query at a replica that is cut off from all voters fails with "No cluster leader"."""
         waiting = self.watch()
         self.cluster.part([self.replica.name], ["server1", "server2", "server3"])
         self.assertEqual(self.cluster.result(waiting, 20.0).text, "No cluster leader")

@@ -83,7 +83,10 @@ class SeparateClustersTests(FormingTestCase):
 
     @slow
     def test_restarted(self):
-        """After restarts without bootstrap mode, as under C{twist} with C{retry_join}, no tag shows the fault."""
+        """
+        Two servers with separate data are still reported as separate clusters after both restart without bootstrap mode
+        and join each other.
+        """
         self.begin({"bootstrap": True}, {"bootstrap": True})
         for server in (self.last, self.first):
             self.cluster.result(server.stop())
@@ -103,7 +106,10 @@ class SeparateClustersTests(FormingTestCase):
         self.assertEqual([len(one.ask("GET", "/v1/status/peers").json()) for one in (self.first, self.last)], [3, 1])
 
     def test_doctorComparesIDs(self):
-        """An address that two groups have does not make them one cluster."""
+        """
+        The doctor reports separate clusters for two groups whose members have different IDs, although both list the
+        same voter address.
+        """
         reports = [
             AgentReport(node=id, address=id, leader=id, voters=("x",), group=(GroupMember(id=id),)) for id in "ab"
         ]
@@ -120,7 +126,10 @@ class SeparateClustersTests(FormingTestCase):
         self.assertEqual(len(self.last.ask("GET", "/v1/status/peers").json()), 1)
 
     def test_addedWithoutAsking(self):
-        """If a leader adds it as Consul's does, a server refuses the log, gets no vote, and says how to repair that."""
+        """
+        If a leader adds a server of another cluster without checking, that server keeps its own data and gets no vote,
+        and the log says how to repair it. The doctor reports C{foreign-leader} while that leader runs.
+        """
         self.begin({"bootstrap": True}, {"bootstrap": True})
         self.last.ask("PUT", "/v1/agent/join/server1")
         consensus = self.first.agent.server.consensus
@@ -163,7 +172,10 @@ class ExchangedAddressesTests(FormingTestCase):
             )
 
     def test_oldAddressOfLeader(self):
-        """A server that was removed to free an address still knows the leader's old one. It is added again."""
+        """
+        A removed server is added again, and not taken for another cluster, although it has an outdated address for the
+        leader.
+        """
         servers = self.make(*[{"bootstrap_expect": 3, "retry_join": ["server1", "server2"]}] * 3)
         self.cluster.advance(20)
         leader = self.cluster.leader()

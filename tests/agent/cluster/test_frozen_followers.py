@@ -48,7 +48,10 @@ class FrozenFollowerTests(SynchronousTestCase):
         return response.json()[0]["Service"]["Port"], int(response.headers["x-consul-lastcontact"]) / 1000
 
     def test_age(self):
-        """Whatever keeps entries from being applied, the age counts from the first one's commit, and ends with it."""
+        """
+        While a follower cannot apply entries, C{X-Consul-LastContact} of its stale reads grows from the first missed
+        write, and a read with C{max_stale} returns current data. The age falls back after the repair.
+        """
         consensus = self.follower.agent.context.consensus
         receive = consensus.receive
 
@@ -71,7 +74,10 @@ class FrozenFollowerTests(SynchronousTestCase):
             self.assertLess(self.read(self.follower, "stale")[1], 1.1)
 
     def test_waitingReads(self):
-        """Blocking queries, subscriptions and the cache move to another server. Autopilot does not react."""
+        """
+        When a follower's disk hangs, blocking and cached queries at a client agent that uses it still get a change
+        within 22 seconds. Autopilot still reports the group as healthy.
+        """
         index = self.client.ask("GET", "/v1/health/service/db").headers["x-consul-index"]
         paths = [f"/v1/{kind}/service/db?{mode}" for kind in ("health", "catalog") for mode in ("", "stale", "cached")]
         waiting = [self.client.request("GET", f"{path}&index={index}") for path in paths]
@@ -84,7 +90,10 @@ class FrozenFollowerTests(SynchronousTestCase):
         self.assertTrue(self.leader.ask("GET", "/v1/operator/autopilot/health").json()["Healthy"])
 
     def test_oldResponse(self):
-        """An old response makes the agent leave before its next round of checks. No rebalance brings it back."""
+        """
+        After one outdated response from a follower with a full disk, the client agent uses another server, and a later
+        rebalance does not return to that follower.
+        """
         self.client.agent.context.forwarder._on_old_response.__self__.stop()
         fill(self.follower)
         self.move(2)

@@ -74,7 +74,10 @@ class FullDiskTests(SynchronousTestCase):
         self.session = self.cluster.clients[0].ask("PUT", "/v1/session/create", {"TTL": "10s"}).json()["ID"]
 
     def test_all(self) -> None:
-        """No server has space for log entries, with or without space for votes."""
+        """
+        While all disks are full, with or without room for votes, writes fail with the reason, and reads and session
+        renewals succeed. Writes work again once there is room.
+        """
         for votes in (False, True):
             self.fill(*self.cluster.servers, votes=votes)
             self.assertRefused()
@@ -89,7 +92,10 @@ class FullDiskTests(SynchronousTestCase):
         self.assertGoesOn()
 
     def test_leaderAndFollower(self) -> None:
-        """The leader stays. When it is lost, the follower with space brings its last entry into the other's reserve."""
+        """
+        With full disks at the leader and one follower, the leader stays, writes fail and reads succeed. The same
+        requests fail and succeed after the leader is killed, and writes work once there is room.
+        """
         self.fill(self.leader, self.followers[0])
         self.assertRefused()
         self.assertIs(self.cluster.leader(), self.leader)
@@ -99,7 +105,10 @@ class FullDiskTests(SynchronousTestCase):
         self.assertGoesOn()
 
     def test_restarts(self) -> None:
-        """All disks are full. The leader restarts, then all servers."""
+        """
+        With all disks full, a leader is elected and serves reads after a restart of the leader, and of all servers.
+        Writes work again once there is room.
+        """
         self.fill(*self.cluster.servers)
         for restarted in ([self.leader], self.cluster.servers):
             self.write(self.leader)
@@ -111,7 +120,10 @@ class FullDiskTests(SynchronousTestCase):
         self.assertGoesOn()
 
     def test_withoutReserve(self) -> None:
-        """One follower is behind by more than a reserve holds, when the other disks fill up and the leader is lost."""
+        """
+        A new leader is elected and serves reads although all disks are full, have no reserve, and one follower is
+        behind. Writes work again once there is room.
+        """
         self.fill(self.followers[0])
         self.assertEqual(self.write(self.leader), (200, "true"))
         self.cluster.advance(1.0)
@@ -126,14 +138,20 @@ class FullDiskTests(SynchronousTestCase):
         self.assertGoesOn()
 
     def test_fullAndSilent(self) -> None:
-        """One disk is full, and another server is silent."""
+        """
+        With one follower's disk full and the other follower silent, a write fails with the disk's error, and a read
+        succeeds.
+        """
         self.fill(self.followers[0])
         self.followers[1].kill(silent=True)
         self.assertIn(NO_SPACE, self.write(self.leader)[1])
         self.assertEqual(self.leader.ask("GET", "/v1/kv/key?raw").text, "value")
 
     def test_leader(self) -> None:
-        """Another server leads; the old one does not hold up what is passed on to it."""
+        """
+        If only the leader's disk is full, a write there fails with the reason, and the next write, at a follower,
+        succeeds.
+        """
         self.fill(self.leader)
         self.assertIn(NO_SPACE, self.write(self.leader)[1])
         self.assertEqual(self.write(self.followers[0]), (200, "true"))

@@ -70,7 +70,7 @@ class OtherClusterTests(TwoClustersTestCase):
         self.assertTrue(self.lines("Not joining again: the address leads to server server"))
 
     def test_partitionHeals(self):
-        """The harmless twin: after a long partition, the address leads to the same cluster."""
+        """After a partition of two minutes within one cluster, all three servers are alive in the member list again."""
         self.cluster.part(["server1"], ["server2", "server3"])
         self.cluster.advance(120)
         self.cluster.mend()
@@ -78,7 +78,10 @@ class OtherClusterTests(TwoClustersTestCase):
         self.assertEqual([one["Status"] for one in self.old[0].ask("GET", "/v1/agent/members").json()], [1, 1, 1])
 
     def test_notAdded(self):
-        """A server without a leader looks like one that was removed. The ID shows that it is not."""
+        """
+        The last server of the old cluster is not added to the new cluster's Raft group when it joins. The log says that
+        they are separate clusters.
+        """
         for server in self.old[:2]:
             server.kill()
         self.cluster.advance(20)
@@ -88,7 +91,10 @@ class OtherClusterTests(TwoClustersTestCase):
         self.assertTrue(self.lines("and server3 (10.0.0.3:8300) belong to separate clusters"))
 
     def test_addressReused(self):
-        """A leader of a later term sends to the former address of its follower. The server there stays as it is."""
+        """
+        A server keeps its term and data when another cluster's leader with a higher term sends Raft requests to its
+        address, and logs the refusal once.
+        """
         for _ in range(3):
             self.leader_of(self.old).ask("POST", "/v1/operator/raft/transfer-leader")
             self.cluster.advance(3)
@@ -122,12 +128,15 @@ class OwnClusterTests(TwoClustersTestCase):
         self.assertEqual({(id_of(server), self.colour(server)) for server in self.old}, {(self.group_id, "green")})
 
     def test_restore(self):
-        """The group keeps its ID."""
+        """
+        A Raft group keeps its ID when another cluster's snapshot is restored, so a follower that was off returns and
+        gets the restored data.
+        """
         self.restore_without_follower()
         self.assertReturns()
 
     def test_leaderWithoutID(self):
-        """A server that an older leader has added has none. When it leads, it takes the ID of the others."""
+        """A leader that has no group ID takes the ID of the other servers, and a follower that was off can return."""
         leader = self.restore_without_follower()
         for server, id in ((leader, ""), (self.on, self.group_id)):
             server.agent.server.consensus.group_id = id
@@ -176,6 +185,10 @@ class FormerAddressTests(FormingTestCase):
         self.assertEqual(self.lines("separate clusters"), [])
 
     def test_atOnce(self):
+        """
+        A server that has left and returns at the other server's former address is added to the group again within five
+        seconds.
+        """
         self.assertTakenBack(5)
 
     def test_olderServer(self):

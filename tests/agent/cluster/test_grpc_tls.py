@@ -68,7 +68,7 @@ class GRPCTLSTests(Files):
             self.assertEqual(ports["TLS"], 8503)
 
     def test_portInUse(self) -> None:
-        """If the port is in use, the agent says so, and runs without it."""
+        """If the gRPC TLS port is in use, each agent logs that Envoys cannot connect, and other requests still work."""
         listen = MemoryNetwork.listen
 
         def refuse(network: MemoryNetwork, description: str, factory: Any) -> Any:
@@ -101,7 +101,10 @@ class GRPCTLSTests(Files):
 
     @slow
     def test_peeringEndsDuringHandshake(self) -> None:
-        """A client that needed no certificate because it asked for the peers' name never gets to be an Envoy."""
+        """
+        A client that skips the client certificate by asking for the peering's server name gets no Envoy listeners, even
+        if the peering is deleted during its handshake.
+        """
         cluster = self.cluster(verify_incoming=True)
         server = cluster["server1"]
         self.assertEqual(server.ask("PUT", "/v1/agent/service/register", SERVICE).status, 200)

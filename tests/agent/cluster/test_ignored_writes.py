@@ -57,7 +57,10 @@ class WriteTests(GRPCTestCase):
             self.assertEqual(self.ask("server1", "GET", EXPORTS).status, 404)
 
     def test_namesPrimary(self) -> None:
-        """A write reaches the primary datacenter under that name. Consul's servers would otherwise send it back."""
+        """
+        A policy or config entry that dc2 forwards to the primary datacenter arrives there with C{dc1} as its
+        datacenter. Consul's servers would otherwise send it back.
+        """
         call, named = Door.call, []
 
         def record(door, method, request, context, term=None):
@@ -72,7 +75,9 @@ class WriteTests(GRPCTestCase):
         self.assertEqual(named, ["dc1", "dc1"])
 
     def test_bootstrapExports(self) -> None:
-        """The bootstrap entries of a secondary datacenter are not written."""
+        """
+        An C{exported-services} entry in a secondary datacenter's bootstrap configuration is not written to the primary.
+        """
         self.start(1, 0, ("dc1", "dc2"))
         secondary = self.cluster["dc2-server1"]
         self.cluster.result(secondary.stop())

@@ -117,12 +117,17 @@ class WarningTests(ClusterTestCase):
         return [*("web => db: requests that match no" in text for text in texts), "open-permissions" in diagnosis]
 
     def test_openPermissions(self):
+        """
+        C{config write}, C{intention list} and the doctor warn if requests that match no permission bypass a denying
+        wildcard intention. A final denying permission, or an allowing wildcard, gives no warning.
+        """
         self.start()
         self.assertEqual(self.warnings(ONE_PATH), [True] * 3)
         self.assertEqual(self.warnings(ONE_PATH, {"Action": "deny", "HTTP": {"PathPrefix": "/"}}), [False] * 3)
         self.assertEqual(self.warnings(ONE_PATH, wildcard="allow"), [False] * 3)
 
     def test_defaultDeny(self):
+        """With C{default_intention_policy = "deny"}, permissions that match only some requests give no warning."""
         self.start(default_intention_policy="deny")
         self.assertEqual(self.warnings(ONE_PATH), [False] * 3)
 
@@ -164,7 +169,10 @@ class TagTests(ClusterTestCase):
         self.assertEqual((in_catalog, self.ask("GET", "/v1/agent/service/db").json()["Tags"]), ([tag], [tag]))
 
     def test_outage(self):
-        """New tags win until the catalog has them. Afterwards they can be overridden."""
+        """
+        With C{EnableTagOverride}, tags that are registered while the server is down reach the catalog later. After
+        that, a write to the catalog overrides them, also at the agent.
+        """
         self.server.kill()
         self.register("primary")
         self.cluster.advance(20)

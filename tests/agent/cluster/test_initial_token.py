@@ -55,7 +55,10 @@ class InitialTokenTests(FederationTestCase):
         return [text for text in warnings if SETTING in text]
 
     def test_everyAgentWarns(self):
-        """The response names the setting at servers and client agents of both datacenters."""
+        """
+        Deleting the initial management token gives a warning that names its setting, at every agent of both
+        datacenters.
+        """
         self.begin(2)
         for agent in (*self.agents_of("dc1"), *self.agents_of("dc2")):
             self.assertIn(SETTING, self.delete(agent), agent.name)

@@ -184,29 +184,44 @@ class IsolationTests(FederationTestCase):
                 self.assertEqual(ask(agent, "GET", "kv/shop/a", secret=secret).status, 403)
 
     def test_withReplication(self):
-        """A secondary that replicates tokens."""
+        """
+        A secondary datacenter that replicates tokens serves local requests quickly while the primary is silent, also
+        after an election and restarts.
+        """
         self.begin()
         self.check_outage()
 
     def test_withoutReplication(self):
-        """A secondary that caches tokens."""
+        """
+        A secondary datacenter that only caches tokens serves local requests while the primary is silent, also after an
+        election and restarts.
+        """
         self.begin(replicates=False)
         self.check_outage()
 
     def test_primary(self):
-        """The primary, while a secondary is silent."""
+        """
+        The primary datacenter serves local requests quickly while a secondary is silent, also after an election and
+        restarts.
+        """
         self.begin("dc1")
         self.check_outage(everywhere=True)
 
     @long_search
     def test_everywhereWithReplication(self):
-        """Every sample at every agent with every token."""
+        """
+        With token replication and a silent primary, each local sample request gets its usual status within a second, at
+        every agent with every token.
+        """
         self.begin()
         self.check_outage(everywhere=True)
 
     @long_search
     def test_everywhereWithoutReplication(self):
-        """Every sample at every agent with every token."""
+        """
+        With only cached tokens and a silent primary, each local sample request gets its usual status within a second,
+        at every agent with every token.
+        """
         self.begin(replicates=False)
         self.check_outage(everywhere=True)
 
@@ -254,7 +269,10 @@ class CachedTokenTests(FederationTestCase):
         self.assertEqual(self.statuses(expiring), [403] * 3)
 
     def test_downPolicyDeny(self):
-        """No agent takes a token from the cache of another."""
+        """
+        With C{down_policy = "deny"} and a silent primary, a cached token works at the servers but not at the client
+        agent. After its TTL it works nowhere.
+        """
         self.begin(down_policy="deny")
         self.silence("dc1")
         self.assertEqual(self.statuses(self.token), [200, 200, 403])
@@ -262,7 +280,10 @@ class CachedTokenTests(FederationTestCase):
         self.assertEqual(self.statuses(self.token), [403] * 3)
 
     def test_othersAreNotHeldUp(self):
-        """Requests with unknown tokens, and those for the silent datacenter, wait alone."""
+        """
+        Requests with a cached token are fast while others, with unknown tokens or for the silent datacenter, wait and
+        then fail.
+        """
         self.begin()
         self.silence("dc1")
         agents, waiting = self.agents_of("dc2"), []
@@ -299,7 +320,10 @@ class CachedTokenTests(FederationTestCase):
         self.assertLess(max(seconds.values()), NOTICE_SECONDS, seconds)
 
     def test_leaderlessPrimary(self):
-        """A primary that responds to pings and holds the calls costs one wait too, at the client and the leader."""
+        """
+        If the primary datacenter is reachable but holds calls as during an election, a request with an outdated cached
+        token succeeds after one wait of three to four seconds.
+        """
         self.begin()
         client, secret = self.agents_of("dc2")[2], self.used_token(Policies=[{"Name": "global-management"}])["SecretID"]
         self.write(client, "GET", "agent/self", secret=secret)

@@ -84,7 +84,7 @@ class DatacenterTests(JobsTestCase):
         self.assertNothingFailsFor(60)
 
     def test_expiry(self) -> None:
-        """The deletion of an expired key or session is a success."""
+        """The jobs C{key_expiry} and C{session_expiry} have the state OK after a key and a session have expired."""
         self.begin(1)
         self.ask(self.leader(), "PUT", "session/create", {"TTL": "10s"})
         self.ask(self.leader(), "PUT", "txconsul/kv/a?ttl=5s", "1")
@@ -127,6 +127,7 @@ class DatacenterTests(JobsTestCase):
         self.assertEqual(self.ask(leader, "GET", "session/list"), [])
 
     def test_clientWithoutServers(self) -> None:
+        """While the server is down, a client agent's jobs that need it are failing. All recover when it returns."""
         self.begin(1, 1)
         client, server = self.cluster["client1"], self.leader()
         self.ask(client, "PUT", "agent/service/register", {"Name": "a", "Port": 1, "Connect": {"SidecarService": {}}})
@@ -137,7 +138,10 @@ class DatacenterTests(JobsTestCase):
         self.cluster.until(lambda: not self.failing(), 60)
 
     def test_historyAndSink(self) -> None:
-        """The disk of the keys' history is full, and nobody listens at the address of statsite."""
+        """
+        C{kv_history} is failing while its disk is full, and C{metric_sink} while nobody listens at the statsite
+        address. The former recovers when the disk has room.
+        """
         self.begin(1, kv_events={"enabled": True}, telemetry={"statsite_address": "127.0.0.1:8125"})
         self.leader().events_disk.full = True
         for _ in range(30):
@@ -168,6 +172,9 @@ class DatacenterTests(JobsTestCase):
         self.assertEqual(self.failing(), {})
 
     def test_raftSnapshot(self) -> None:
+        """
+        The job C{raft_snapshot} is failing with the reason while the disk is full, and is OK again once there is room.
+        """
         self.begin(1, raft_snapshot_threshold=20, raft_snapshot_interval="5s", disable_coordinates=True)
         for _ in range(25):
             self.ask(self.leader(), "PUT", "kv/a", "1")
@@ -179,7 +186,9 @@ class DatacenterTests(JobsTestCase):
         self.assertEqual(statuses(self.leader())["raft_snapshot", ""].state, OK)
 
     def test_reload(self) -> None:
-        """The status does not quote the configuration."""
+        """
+        After a failed reload, the job's error does not quote the configuration. A successful reload ends the failure.
+        """
 
         def refuse() -> NoReturn:
             raise ConfigurationError('encrypt = "hunter2" is invalid')
@@ -196,7 +205,10 @@ class DatacenterTests(JobsTestCase):
         self.assertEqual(self.failing(), {})
 
     def test_auditLog(self) -> None:
-        """The sink's directory cannot be made, because a file has its name."""
+        """
+        The job C{audit_log} is failing while a file is in the place of the sink's directory, and recovers when the
+        directory exists.
+        """
         folder = Path(self.mktemp()).absolute()
         folder.touch()
         sink = {"type": "file", "path": str(folder / "audit.json")}
@@ -209,7 +221,7 @@ class DatacenterTests(JobsTestCase):
         self.cluster.until(lambda: not self.failing(), SHOWN_SECONDS)
 
     def test_retryJoin(self) -> None:
-        """Nobody responds at the address."""
+        """The job C{retry_join} for the WAN is failing if nobody responds at the configured address."""
         self.begin(1, retry_join_wan=["10.9.9.9"])
         self.cluster.until(lambda: bool(self.failing()), 60)
         self.assertEqual([*self.failing()], [("server1", "retry_join", "WAN")])
@@ -279,15 +291,24 @@ class PeeringTests(JobsTestCase):
         self.cluster.until(lambda: self.stream(other).state == OK, 60)
 
     def test_acceptingSideKilled(self) -> None:
+        """
+        The dialing cluster's peering job is failing while the accepting server is down, and recovers when it returns.
+        """
         self.peer()
         self.assertShowsKill("dc1", "dc2")
 
     def test_dialingSideKilled(self) -> None:
+        """
+        The accepting cluster's peering job is failing while the dialing server is down, and recovers when it returns.
+        """
         self.peer()
         self.assertShowsKill("dc2", "dc1")
 
     def test_silentPeer(self) -> None:
-        """A missing heartbeat shows long before the stream is given up."""
+        """
+        The peering job is failing and overdue within 26 seconds after the peer has paused, and recovers when the peer
+        resumes.
+        """
         self.peer()
         self.leader("dc2").pause(40)
         self.cluster.advance(26)
@@ -317,7 +338,9 @@ class PeeringTests(JobsTestCase):
         self.assertNotIn("new token", self.stream("dc2").action)
 
     def test_peerNeverCalls(self) -> None:
-        """A leader that has never had the stream knows that it is missing."""
+        """
+        A restarted leader reports its peering job as failing, with no last success, if the peer never connects to it.
+        """
         self.peer()
         self.leader("dc2").kill()
         server = self.leader()
@@ -362,7 +385,7 @@ class PeeringTests(JobsTestCase):
         self.assertEqual(len(self.ask(importer, "GET", "health/service/web?peer=one")), 1)
 
     def test_refusedAndUnexported(self) -> None:
-        """The failure ends with the export."""
+        """The job for an update that the peer could not store disappears when the service is no longer exported."""
         self.peer()
         self.export("web", "db")
         self.leader("dc2").disk.full = True
@@ -372,6 +395,10 @@ class PeeringTests(JobsTestCase):
         self.assertNotIn("peering_updates", [name for one in self.cluster.servers for name, _ in statuses(one)])
 
     def test_tooLarge(self) -> None:
+        """
+        C{peering_updates} is failing while an exported service is too large for a message, and recovers when the
+        service is smaller.
+        """
         self.peer()
         self.export("web")
         self.patch(stream, "MESSAGE_BYTES_MAX", 2000)
@@ -383,7 +410,10 @@ class PeeringTests(JobsTestCase):
         self.assertFailing("")
 
     def test_deletionFails(self) -> None:
-        """The disk fills up right after the peering was marked as deleted."""
+        """
+        C{peering_deletion} is failing if the disk fills up right after a peering was marked as deleted, and recovers
+        once there is room.
+        """
         self.peer()
         leader = self.leader()
         assert leader.agent is not None
@@ -408,7 +438,10 @@ class PeeringTests(JobsTestCase):
 
 class ReplicationTests(JobsTestCase):
     def test_noReplicationToken(self) -> None:
-        """Without a token, ACLs are not replicated at all."""
+        """
+        In a secondary datacenter without a replication token, a failing job says that C{acl.tokens.replication} is not
+        set.
+        """
         acl = {"enabled": True, "tokens": {"initial_management": MANAGEMENT}}
         self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1", acl=acl)
         self.cluster.advance(SHOWN_SECONDS)

@@ -102,7 +102,10 @@ class EventsTests(SynchronousTestCase):
 
     @slow
     def test_newServer(self) -> None:
-        """A server whose state came from another one has events from then on."""
+        """
+        A server that joins from a snapshot has the events of later writes, and responds with status 410 for earlier
+        ones. An old server has both.
+        """
         written = self.put("a", "b")
         for server in self.cluster.servers:
             assert server.agent is not None

@@ -86,7 +86,10 @@ class LateTokenTests(LoggingTestCase):
         self.assertTrue(check["Ready"], check)
 
     def test_writingRound(self):
-        """A round that is writing finishes before the new token is used."""
+        """
+        If the replication token changes while config entries are being copied, the next round starts only after all 31
+        entries are stored.
+        """
         for number in range(30):
             ask(self.primary, "PUT", "config", {"Kind": "service-defaults", "Name": f"web{number}"})
         other = ask(self.primary, "PUT", "acl/token", {"Policies": [{"Name": "global-management"}]}).json()["SecretID"]

@@ -20,7 +20,7 @@ class LeaderRestartTests(SynchronousTestCase):
 
     @slow
     def test_stop(self) -> None:
-        """Requests that begin before, during and after the transfer all succeed."""
+        """Requests at all other agents succeed, whether they begin before or while the leader stops."""
         connect = {"enabled": True, "ca_config": {"csr_max_per_second": 0}}
         with MemoryCluster(3, 3, configuration={"connect": connect}) as cluster:
             for agent in cluster.agents.values():

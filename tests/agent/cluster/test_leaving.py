@@ -63,7 +63,7 @@ class LeavingTests(ClusterTestCase):
         self.assertEqual(self.peers(follower), 3)
 
     def test_oneAfterAnother(self) -> None:
-        """The leave is complete also for the last two servers."""
+        """Three servers can leave one after the other, and no response marks the leave as incomplete."""
         self.leave(self.leader())
         last = self.leader()
         self.leave(next(one for one in self.cluster.servers if one.is_up and one is not last))
@@ -119,7 +119,10 @@ class RollingRestartTests(SynchronousTestCase):
 
     @slow
     def test_nothingFails(self) -> None:
-        """No request fails, or waits for an election."""
+        """
+        While the servers restart one after the other, all writes and reads at a client agent succeed without waiting
+        for an election.
+        """
         cluster = MemoryCluster(3, 1).start()
         self.addCleanup(cluster.stop)
         client = cluster.clients[0]

@@ -55,7 +55,10 @@ class LimitTestCase(LoggingTestCase):
 class GlobalLimitTests(LimitTestCase):
     @slow
     def test_replacesSettings(self):
-        """With C{Priority} the entry counts instead of the file, also after a restart; not so after its deletion."""
+        """
+        A C{rate-limit} entry with C{Priority} replaces the limits of the configuration file, also after a restart,
+        until it is deleted. Without C{Priority} it has no effect, which is logged.
+        """
         server = self.start(limits={"request_limits": {"mode": "enforcing", "read_rate": 1}})["server1"]
         self.write(rate_limit(WriteRate=0, Priority=False))
         self.assertEqual(self.served(server, "PUT", "kv/a"), 30)
@@ -69,7 +72,7 @@ class GlobalLimitTests(LimitTestCase):
         self.assertEqual((self.served(server, "PUT", "kv/a"), self.served(server, "GET", "kv/a")), (30, 8))
 
     def test_restore(self):
-        """The limits are those of a restored snapshot."""
+        """Restoring a snapshot from before a C{rate-limit} entry was written removes that limit."""
         server = self.start()["server1"]
         archive = ask(server, "GET", "snapshot").body
         self.write(NOTHING)
@@ -77,7 +80,10 @@ class GlobalLimitTests(LimitTestCase):
         self.assertEqual(self.served(server, "PUT", "kv/a"), 30)
 
     def test_eachToken(self):
-        """The limit of each token changes at all servers."""
+        """
+        C{TokenReadRate} limits each token separately at every server, and doubling the rate doubles the reads that are
+        served at once.
+        """
         cluster = self.start(3, acl=acl())
         one, other = self.token(KEYS)["SecretID"], self.token(KEYS)["SecretID"]
         self.write(rate_limit(TokenReadRate=1))
@@ -87,7 +93,10 @@ class GlobalLimitTests(LimitTestCase):
         self.assertEqual([self.served(server, "GET", "kv/a?stale", one) for server in cluster.servers], [16] * 3)
 
     def test_excluded(self):
-        """Excluded methods pass, by the names that the list has. The log names others."""
+        """
+        Methods in C{ExcludeEndpoints} are served despite a rate of 0, and others are not. An unknown method name in the
+        list is logged.
+        """
         cluster = self.start(1, 1)
         names = ask(cluster["client1"], "GET", "internal/rpc/methods").json()
         self.assertLessEqual({"KVS.Get", "Internal.NodeDump", "Status.Leader"}, set(names))
@@ -99,6 +108,10 @@ class GlobalLimitTests(LimitTestCase):
         self.assertTrue(line.endswith(': "Health.Check"'), line)
 
     def test_invalid(self):
+        """
+        Invalid limit entries are refused with the cause, and so is a ninth entry of the kind
+        C{control-plane-request-limit}.
+        """
         server = self.start()["server1"]
         for number in range(8):
             self.write(by_address(Name=f"n{number}", ReadRate=1000))
@@ -124,12 +137,14 @@ class GlobalLimitTests(LimitTestCase):
         self.assertEqual(ask(server, "GET", "config/rate-limit/global").json()["Config"], shown)
 
     def test_olderServer(self):
+        """Both kinds of limit entries are refused while a server does not support them."""
         self.patch(tags, "FEATURES", tuple(set(tags.FEATURES) - {NEWER_ENTRIES}))
         server = self.start()["server1"]
         for entry in (NOTHING, by_address(ReadRate=1)):
             self.assertIn("when all servers of all datacenters support it", ask(server, "PUT", "config", entry).text)
 
     def test_ignoredByFile(self):
+        """With C{use_config_entries = false}, a C{rate-limit} entry of 0 limits no writes."""
         server = self.start(limits={"request_limits": {"use_config_entries": False}})["server1"]
         self.write(NOTHING)
         self.assertEqual(self.served(server, "PUT", "kv/a"), 30)
@@ -138,7 +153,11 @@ class GlobalLimitTests(LimitTestCase):
 class LockOutTests(LimitTestCase):
     @slow
     def test_onlyOperators(self):
-        """A new operator's token deletes the limit at any agent. No other token or request uses the exemption."""
+        """
+        Under a rate limit of 0, a new token with C{operator:write} can still read and delete the limit at any agent.
+        Its requests for keys, and those of ordinary tokens, stay refused. A token with C{operator:read} can only read
+        the limit.
+        """
         cluster = self.start(1, 1, ("dc1", "dc2"), primary_datacenter="dc1", acl=acl())
         user, reader = self.token(KEYS)["SecretID"], self.token('operator = "read"')["SecretID"]
         own = ("acl/token/self", "config/rate-limit/global", "config/rate-limit", "config/")
@@ -160,7 +179,7 @@ class LockOutTests(LimitTestCase):
         self.assertEqual(self.served(cluster["server1"], "GET", "config/rate-limit/global", reader), 16)
 
     def test_login(self):
-        """A few logins of any kind get as far as their auth method."""
+        """Under a rate limit of 0, the first ten login requests are not refused for the rate, and further ones are."""
         server = self.start(acl=acl())["server1"]
         self.write(NOTHING)
         body = {"AuthMethod": "sso", "RedirectURI": "http://localhost:8550/oidc/callback"}
@@ -169,6 +188,10 @@ class LockOutTests(LimitTestCase):
         self.assertEqual([status in (429, 503) for status in statuses], [False] * 10 + [True] * 2)
 
     def test_permissions(self):
+        """
+        Reading a limit entry or the list of RPC methods needs C{operator:read}. Neither that nor C{mesh:write} allows
+        writing or deleting limit entries.
+        """
         server = self.start(acl=acl())["server1"]
         mesh, reader = self.token('mesh = "write"')["SecretID"], self.token('operator = "read"')["SecretID"]
         self.write(by_address(ReadRate=100))
@@ -181,7 +204,10 @@ class LockOutTests(LimitTestCase):
 
 class AddressLimitTests(LimitTestCase):
     def test_countedOnce(self):
-        """Each client agent and each HTTP client has its own limit. A follower that forwards has none."""
+        """
+        A limit per address on key writes applies separately to each client agent and HTTP client, and a write that a
+        follower forwards is not counted again. Reads and session writes are not limited.
+        """
         cluster = self.start(3, 2, disable_coordinates=True)
         leader, follower = cluster.leader(), next(server for server in cluster.servers if not server.leads)
         self.write(by_address(KV={"WriteRate": 0.5}))
@@ -193,7 +219,10 @@ class AddressLimitTests(LimitTestCase):
         self.assertTrue(self.lines(f"source_addr={cluster['client1'].address}:"))
 
     def test_modes(self):
-        """The overall rate counts requests without a token too. Without enforcing, they are only logged."""
+        """
+        A limit per address does nothing in the mode C{disabled}, only logs without a mode, and refuses requests when it
+        is enforcing. The entry itself stays readable.
+        """
         server = self.start(acl=acl())["server1"]
         self.write(by_address(Mode="disabled", ReadRate=1))
         self.assertEqual((self.served(server, "GET", "kv/a"), self.lines("exceeded")), (30, []))
@@ -206,6 +235,7 @@ class AddressLimitTests(LimitTestCase):
         self.assertEqual(ask(server, "GET", f"config/{BY_ADDRESS}/global").status, 200)
 
     def test_boundedMemory(self):
+        """Requests from 200 addresses leave only C{BUCKETS_MAX} buckets in the limiter."""
         server = self.start()["server1"]
         self.write(by_address(ReadRate=1))
         self.patch(addresses, "BUCKETS_MAX", 50)
