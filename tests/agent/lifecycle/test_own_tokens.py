@@ -22,7 +22,10 @@ class AgentTokenTests(RestartingTestCase):
         self.assertEqual(ask(agent, "PUT", f"agent/token/{kind}", {"Token": secret}).status, 200)
 
     def test_default(self):
-        """A default token applies from the start, until it is removed. Without C{secure}, any token may be set."""
+        """
+        A request without a token uses the configured default token, is denied once that token is cleared, and works
+        when it is set again. An agent without C{secure} accepts even the root token as its default.
+        """
         access = acl()
         access["tokens"]["default"] = ROOT
         server = self.start(acl=access)["server1"]
@@ -33,14 +36,19 @@ class AgentTokenTests(RestartingTestCase):
         self.assertEqual(statuses, [200, 403, 200])
 
     def test_dns(self):
-        """DNS repeats no answer that only its former token could read."""
+        """
+        After the agent's DNS token is cleared, DNS no longer returns an address that it has answered with the former
+        token.
+        """
         self.begin()
         self.assertEqual([self.resolve("db.service") for _ in range(2)], [["10.9.0.1"]] * 2)
         self.set_token(self.client, "dns", "")
         self.assertEqual(self.resolve("db.service"), [])
 
     def test_agent(self):
-        """A registration that was refused is repeated with the new token."""
+        """
+        Node metadata that the catalog has refused for lack of a token is registered soon after the agent token is set.
+        """
         access = acl() | {"tokens": {"initial_management": ROOT}}
         server = self.start(acl=access, node_meta={"rack": "a"})["server1"]
         self.assertEqual(ask(server, "GET", "catalog/nodes?node-meta=rack:a").json(), [])
@@ -49,7 +57,10 @@ class AgentTokenTests(RestartingTestCase):
         self.assertEqual(len(ask(server, "GET", "catalog/nodes?node-meta=rack:a").json()), 1)
 
     def test_stored(self):
-        """A token that the agent has resolved earlier is stored when it becomes the default."""
+        """
+        A token that becomes the default after the agent has already resolved it still works after a restart without
+        servers.
+        """
         self.begin()
         secret = self.token(WEB)["SecretID"]
         ask(self.client, "GET", "agent/services", secret=secret)
@@ -61,7 +72,7 @@ class AgentTokenTests(RestartingTestCase):
         self.assertIn("web", ask(self.client, "GET", "agent/services", secret=secret).json())
 
     def test_usesShareReport(self):
-        """The uses of several tokens that no server has seen go into one report."""
+        """An agent reports the uses of three different tokens to the server in a single call."""
         self.begin()
         resolver, asked = self.client.agent.context.token_resolver, self.server.agent.server.door.asked
         before = asked[report_token_use.name]
@@ -81,7 +92,10 @@ class AgentTokenTests(RestartingTestCase):
         self.assertEqual(self.files("token"), [])
 
     def test_waitsOnce(self):
-        """A request that has waited for its token does not wait for the servers again for its data."""
+        """
+        When the server is silent, an authorization request succeeds from stored data after only one wait of
+        C{TRY_SECONDS}, not one wait for the token and another for the data.
+        """
         self.begin()
         secret = self.token(WEB)["SecretID"]
         self.intend("allow")
@@ -95,7 +109,10 @@ class AgentTokenTests(RestartingTestCase):
         self.assertLess(self.cluster.clock.now - started, 1.5 * TRY_SECONDS)
 
     def test_defaultsOfProxy(self):
-        """An agent without a gRPC port also keeps the defaults of a proxy, and the token that has read them."""
+        """
+        After a restart without servers, a client agent without a gRPC port still returns its sidecar proxy with the
+        values from C{proxy-defaults}.
+        """
         self.begin()
         ask(self.server, "PUT", "config", {"Kind": "proxy-defaults", "Name": "global", "Config": {"a": "b"}})
         web = {"name": "web", "port": 80, "connect": {"sidecar_service": {}}, "token": ROOT}
@@ -126,7 +143,10 @@ class ProxyTokenTests(MeshTestCase):
         return any(name.startswith("token-") and hash in data for name, data in self.disk.contents.items())
 
     def test_kept(self):
-        """The token stays for a restart of the Envoy, although the application has used another one since."""
+        """
+        An Envoy's token stays stored beyond C{persist_max_age} after the Envoy disconnects, even if the service's
+        certificate has since been read with another token.
+        """
         self.disconnect()
         self.ask("GET", "agent/connect/ca/leaf/web")
         self.cluster.advance(2 * MAX_AGE)
@@ -141,7 +161,10 @@ class ProxyTokenTests(MeshTestCase):
         self.assertTrue(self.is_stored())
 
     def test_deregistered(self):
-        """What a token has read may be evicted as soon as its proxy is deregistered, also without servers."""
+        """
+        An agent stops keeping an Envoy's token as soon as the proxy's service is deregistered, even without servers,
+        and does not take it up again later.
+        """
         tokens = self.client.agent._basic.proxy_tokens
         self.assertTrue(tokens.has(self.secret))
         self.cluster.part(["client1"], ["server1"])
@@ -153,7 +176,10 @@ class ProxyTokenTests(MeshTestCase):
         self.assertFalse(tokens.has(self.secret))
 
     def test_narrowed(self):
-        """Permissions that a server has refused do not come back with a restart."""
+        """
+        After an Envoy's token has lost its permissions, an agent that restarts without servers denies that token a
+        write.
+        """
         self.ask("PUT", f"acl/token/{self.token['AccessorID']}", {})
         self.deny("api")
         self.disconnect()

@@ -27,7 +27,10 @@ from txconsul.testing.memory_agent import BEGAN_UTC
 
 class StartTests(OneAgentTestCase):
     def test_supervisor(self):
-        """The PID file and systemd follow the start and the stop."""
+        """
+        At its start, the agent writes the PID file and sends C{READY=1} to systemd. At its stop, it sends C{STOPPING=1}
+        and removes the file.
+        """
         path = self.folder / "pid"
         self.begin(pid_file=str(path))
         self.assertEqual((path.read_text(), self.notified), (f"{os.getpid()}\n", ["READY=1"]))
@@ -35,7 +38,7 @@ class StartTests(OneAgentTestCase):
         self.assertEqual((path.exists(), self.notified), (False, ["READY=1", "STOPPING=1"]))
 
     def test_earlyImports(self):
-        """The code for gRPC and HTTP/2 is loaded before their ports open."""
+        """An agent with gRPC and HTTPS ports imports the modules for xDS and HTTP/2 at its start."""
         self.patch(serving, "import_module", (imported := set()).add)
         (certificate := self.folder / "cert.pem").write_bytes(certificate_pem(SERVER[0]))
         (key := self.folder / "key.pem").write_bytes(key_pem(SERVER[1]))
@@ -44,7 +47,7 @@ class StartTests(OneAgentTestCase):
         self.assertLessEqual({"txconsul.agent.mesh.xds_server", "txconsul.http.http2_connection"}, imported)
 
     def test_failedStart(self):
-        """An error during the start ends the agent."""
+        """An agent that cannot write its PID file fails to start, with an error that names C{pid_file}."""
         (path := self.folder / "pid").symlink_to(self.folder / "none/pid")
         self.assertIn("pid_file", self.refusal(pid_file=str(path)))
 
@@ -56,7 +59,10 @@ class StartTests(OneAgentTestCase):
         self.assertIn("server_rejoin_age_max", self.refusal())
 
     def test_refusedLate(self):
-        """An agent whose parts cannot be made releases its data directory."""
+        """
+        If creating the agent raises an error, the start fails with it, and a new start with the same data directory
+        works.
+        """
         with patch.object(startup, "Agent", side_effect=OSError("no memory")):
             self.assertEqual(self.refusal(), "no memory")
         self.begin()
@@ -80,7 +86,7 @@ class StartTests(OneAgentTestCase):
         self.assertIn("Do not delete the data directory", startup.explain_error(self.host.failure.value))
 
     def test_logs(self):
-        """A log file and syslog are opened only if they are configured."""
+        """No log file is opened without a setting for it, and syslog is opened only with C{enable_syslog}."""
         self.patch(syslog, "Syslog", observer := Mock())
         for enabled, expected in ((False, None), (True, observer())):
             self.configure(enable_syslog=enabled)
@@ -88,7 +94,9 @@ class StartTests(OneAgentTestCase):
             self.assertEqual((startup.log_file(configuration), startup.syslog(configuration)), (None, expected))
 
     def test_lostFile(self):
-        """The agent notices a deleted file without being asked, also right after its start."""
+        """
+        The agent warns of C{lost-data-files} by itself if its folder of services is deleted right after the start.
+        """
         self.begin()
         self.host.do("PUT", "agent/service/register", {"Name": "web"})
         self.stop()
@@ -112,13 +120,17 @@ class StartTests(OneAgentTestCase):
 
 class ServingTests(OneAgentTestCase):
     def test_userEvent(self):
+        """A user event that is fired at an agent appears in that agent's list of events."""
         self.begin()
         self.host.do("PUT", "event/fire/deploy")
         self.cluster.advance(1)
         self.assertEqual([event["Name"] for event in self.host.do("GET", "event/list")], ["deploy"])
 
     def test_lostZone(self):
-        """A server registers its zone again as soon as autopilot misses it."""
+        """
+        If a catalog registration erases a server's redundancy zone from its node metadata, the server restores it
+        within seconds.
+        """
         self.begin(autopilot={"redundancy_zone_tag": "zone"}, node_meta={"zone": "a"})
         self.cluster.advance(10)
         (node,) = self.host.do("GET", "catalog/nodes")
@@ -132,6 +144,7 @@ class ServingTests(OneAgentTestCase):
         self.assertIn("kv_max_value_size is too low", self.host.call("GET", "txconsul/diagnosis").text)
 
     def test_expiredCertificate(self):
+        """An agent that starts with an expired TLS certificate says so in its log."""
         files = {"cert_file": certificate_pem(SERVER[0]), "key_file": key_pem(SERVER[1])}
         for name, data in files.items():
             (self.folder / name).write_bytes(data)
@@ -140,7 +153,7 @@ class ServingTests(OneAgentTestCase):
         self.assertTrue(self.lines("This agent's TLS certificate has expired"))
 
     def test_timeline(self):
-        """A server's timeline has the members that come."""
+        """A server's timeline records that a client agent has joined."""
         self.begin()
         self.cluster.advance(30)
         self.addCleanup(self.cluster.stop)
@@ -152,7 +165,10 @@ class ServingTests(OneAgentTestCase):
 
     @skipUnless(sys.platform == "linux", "the metrics of the host need /proc")
     def test_diskMetrics(self):
-        """The first metrics have the disk, although they do not wait for it."""
+        """
+        The first response with metrics includes the disk's size, although the worker that reads the disk hangs after
+        the start.
+        """
         self.configure(telemetry={"enable_host_metrics": True})
         self.host.start()
         self.host.agent._basic.disk_usage._worker = HeldWorker()
@@ -160,7 +176,9 @@ class ServingTests(OneAgentTestCase):
         self.assertIn("host.disk.size", self.host.call("GET", "agent/metrics").text)
 
     def test_probeMetrics(self):
-        """Only a server that Prometheus can scrape has the results of probes among its metrics."""
+        """
+        The metric C{probe.failing} exists only at a server with a Prometheus retention time, and not at a client agent.
+        """
         for is_server, retention, expected in ((True, "1m", True), (True, "0s", False), (False, "1m", False)):
             with MemoryCluster(
                 1, int(not is_server), configuration={"telemetry": {"prometheus_retention_time": retention}}
@@ -185,7 +203,10 @@ class ReloadTests(OneAgentTestCase):
             self.assertEqual(node["Meta"].get("rack"), "a")
 
     def test_externalChecks(self):
-        """A reload restarts external checks only if their settings or their authorities may have changed."""
+        """
+        A reload without changes keeps the running external checks. A reload reads their C{ca_file} again, and fails if
+        the file no longer holds a certificate.
+        """
         self.begin(external_checks={"enabled": True})
         running = [*self.host.agent._external_checks]
         self.reload()
@@ -196,7 +217,10 @@ class ReloadTests(OneAgentTestCase):
         self.assertRaises(TxconsulError, self.reload)
 
     def test_smallerCache(self):
-        """A lower limit is reached, although one turn evicts only a few entries."""
+        """
+        A reload that lowers C{cache.max_bytes} shrinks the cache to the new limit, even if each turn may evict only one
+        entry.
+        """
         self.patch(sized_cache, "EVICTIONS_MAX", 1)
         self.begin()
         for number in range(20):
@@ -212,7 +236,10 @@ class SignalTests(OneAgentTestCase):
     """A secured agent gets its signals through the service that has prepared its start."""
 
     def test_hangUp(self):
-        """SIGHUP reloads. It reopens the logs even if the configuration is refused."""
+        """
+        SIGHUP reopens the log file and the audit file even if the new configuration is invalid, and the log names the
+        bad value.
+        """
         paths = log, audit = self.folder / "agent.log", self.folder / "audit.json"
         self.begin(secure=True, log_file=str(log), audit={"enabled": True, "sink": {"file": {"path": str(audit)}}})
         log_file = startup.log_file(self.host.agent.reloading.current)
@@ -255,27 +282,29 @@ class WholeProcessTests(OneAgentTestCase):
         return agent
 
     def test_memory(self):
-        """A client agent sets up its allocator, and looks for objects to freeze."""
+        """
+        A client agent calls C{map_large_blocks} once at its start, and runs L{PeriodicFreezer} when its reactor polls.
+        """
         self.configure(server=False, bootstrap=False)
         self.host.start()
         self.cluster.until(lambda: self.host._clock._poller.poll(0) and self.freeze.called, 10)
         self.map_large_blocks.assert_called_once()
 
     def test_releaseAtServer(self):
-        """A server returns its free memory too."""
+        """A server runs L{MemoryRelease}, which returns free memory to the system, when its reactor polls."""
         self.patch(startup.MemoryRelease, "on_work", release := Mock())
         self.begin()
         self.cluster.until(lambda: self.host._clock._poller.poll(0) and self.freeze.called, 10)
         release.assert_called()
 
     def test_noFullCollectionAtServer(self):
-        """A server never pauses for a full collection by itself."""
+        """A server does not set up L{FullCollections}, the automatic full garbage collections."""
         self.patch(startup, "FullCollections", collections := Mock())
         self.begin()
         collections.assert_not_called()
 
     def test_unhandledErrors(self):
-        """A quiet agent looks for unhandled errors."""
+        """An idle agent runs its search for unhandled errors within C{UNHANDLED_SECONDS}."""
         self.patch(startup.UnhandledErrors, "_act", look := Mock(return_value=None))
         self.begin()
         self.cluster.advance(UNHANDLED_SECONDS)
@@ -291,11 +320,13 @@ class WholeProcessTests(OneAgentTestCase):
         self.assertTrue(self.lines("A turn of the reactor took long"))
 
     def test_logLevel(self):
+        """A reload passes the new C{log_level} to the process's logging."""
         self.begin()
         self.reload(log_level="warn")
         self.assertEqual(self.levels, ["warn"])
 
     def test_newInstallation(self):
+        """An agent warns that it needs a restart when its installed files can no longer be found."""
         self.begin()
         self.patch(installation, "_stamp", lambda path: None)
         self.patch(installation, "_identify", lambda path: None)
@@ -312,7 +343,10 @@ class WholeProcessTests(OneAgentTestCase):
         self.fail_process.assert_called_once()
 
     def test_leave(self):
-        """A server serves for C{leave_drain_time}. Then all who asked get a response, and the process ends."""
+        """
+        With C{leave_on_terminate}, SIGTERM makes a server leave and SIGINT does not. The leave takes
+        C{leave_drain_time}, a simultaneous HTTP request to leave succeeds too, and then the reactor stops.
+        """
         self.begin(leave_on_terminate=True, performance={"leave_drain_time": f"{LEAVE_SECONDS}s"})
         self.assertIsNone(self.host.agent.leave_at(signal.SIGINT))
         left, asked = self.host.agent.leave_at(signal.SIGTERM), self.host.request("PUT", "/v1/agent/leave")

@@ -39,7 +39,10 @@ class ReloadingTests(ConfigurationTestCase):
             change()
 
     def test_allOrNothing(self) -> None:
-        """If one part refuses, none has changed anything, whatever their order."""
+        """
+        If one part of the agent refuses a new configuration, no other part applies it, whichever comes first. Without a
+        refusal, the change is applied.
+        """
         changed: list[str] = []
 
         def refusing(_: object) -> Any:
@@ -63,7 +66,10 @@ class ReloadingTests(ConfigurationTestCase):
         self.assertIn("1.2.3.4:99999", str(error))
 
     def test_values(self) -> None:
-        """New limits, rules and outputs apply from the reload on."""
+        """
+        A reload applies a new limit of HTTP connections per client, C{discard_check_output} and a new filter for
+        metrics.
+        """
         factory = HTTPFactory(lambda request: None, Clock())  # type: ignore[arg-type,return-value]
         local = LocalState(0.0, False, Random(1))
         telemetry = Telemetry(Metrics(), Clock(), lambda: 0.0)
@@ -79,7 +85,7 @@ class ReloadingTests(ConfigurationTestCase):
         self.assertIs(telemetry.metrics.rules("consul.raft.apply"), False)
 
     def test_snapshots(self) -> None:
-        """Raft gets the new limits for snapshots."""
+        """A reload passes the new snapshot threshold, snapshot interval and number of trailing logs to Raft."""
         policies: list[Any] = []
 
         class Consensus:
@@ -94,7 +100,10 @@ class ReloadingTests(ConfigurationTestCase):
         self.assertEqual((policies[0].threshold, policies[0].interval, policies[0].trailing), (5, 9.0, 3))
 
     def test_gates(self) -> None:
-        """Request limits: at a server for all requests, at an agent for its own."""
+        """
+        After a reload, C{request_limits} refuses both a server's own requests and those of others, and C{rpc_rate}
+        refuses its own. A reload without limits lets all requests pass again.
+        """
         served = Served()
         rate_limiters = RateLimiters(self.load(hcl="server = true"), served.door, served.clock.seconds, Metrics())
         take_up = at_once(rate_limiters.change)
@@ -140,7 +149,10 @@ class DeclaredTests(Files):
     LATER |= {"disable_dns_token"}
 
     def test_read(self) -> None:
-        """A reload reads exactly the settings that are declared so."""
+        """
+        A reload reads exactly the settings that C{SETTINGS} marks as reloadable, apart from the exceptions that this
+        class lists.
+        """
         cluster = MemoryCluster()
         server = cluster["server1"]
         server.configuration |= {

@@ -35,7 +35,10 @@ class ReloadingTests(ConfigurationTestCase):
         return lambda: self.steps.append(configuration.log.level)
 
     def test_shared(self) -> None:
-        """Requests during a reload share the next one. A client that is gone does not stop a reload."""
+        """
+        Three reload requests that arrive during a reload are served by one further reload, which reads the newest
+        configuration. Cancelling the first request does not stop its reload.
+        """
         first, *later = [self.reloading.reload() for _ in range(4)]
         first.addErrback(lambda _: None).cancel()
         self.assertEqual(self.steps, [])
@@ -49,7 +52,9 @@ class ReloadingTests(ConfigurationTestCase):
         self.assertEqual(self.steps, ["read", "prepare", "debug", "read", "prepare", "warn"])
 
     def test_refused(self) -> None:
-        """The caller gets the error, and the old configuration stays."""
+        """
+        A reload of an invalid configuration fails with L{ConfigurationError}, and the old configuration stays current.
+        """
         self.hcl, before = "nonsense {", self.reloading.current
         result = self.reloading.reload()
         self.disk.release()
@@ -71,7 +76,9 @@ class ReloadingTests(ConfigurationTestCase):
         self.assertEqual(self.steps, [])
 
     def test_stoppedDuringChange(self) -> None:
-        """A long change ends at its next step. That is no error of a renewal."""
+        """
+        If the agent stops during a change of several steps, the remaining steps do not run and no error is logged.
+        """
 
         def change() -> Iterator[None]:
             self.steps.append("first")
@@ -84,7 +91,7 @@ class ReloadingTests(ConfigurationTestCase):
         self.assertEqual((self.steps, self.flushLoggedErrors()), (["first"], []))
 
     def test_failedRenewal(self) -> None:
-        """The log says that a new certificate is not in use."""
+        """If a part of the agent refuses a renewed certificate, the log says that the certificate cannot be used."""
 
         def refuse(configuration: AgentConfiguration) -> Change:
             raise ConfigurationError("no key")
@@ -96,7 +103,7 @@ class ReloadingTests(ConfigurationTestCase):
         self.flushLoggedErrors(ConfigurationError)
 
     def test_stopped(self) -> None:
-        """Nothing is applied to an agent that is stopping."""
+        """A reload that is under way when the agent stops fails with L{Unavailable} and applies nothing."""
         result = self.reloading.reload()
         self.disk.release_one()
         self.reloading.stop()

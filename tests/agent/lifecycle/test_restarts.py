@@ -263,7 +263,10 @@ class RestartTests(SynchronousTestCase):
         self.assertEqual(one.failures, [])
 
     def test_stories(self) -> None:
-        """From the log, from a snapshot and the log behind it, and from an archive."""
+        """
+        After random requests, a server has exactly the same state when it restarts from its log, from a snapshot, or
+        from both. Restoring a saved archive gives exactly the saved state, also after another restart.
+        """
         for seed in seeds("restarts", 1):
             one = OneServer()
             story = Story(one, Random(seed))

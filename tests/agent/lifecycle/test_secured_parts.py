@@ -20,7 +20,10 @@ from txconsul.serf.keyring_tag import RING_TAG
 
 class FileTests(OneAgentTestCase):
     def test_listeners(self):
-        """C{txconsul env} gets the addresses at which a command can connect."""
+        """
+        The file of listeners that C{txconsul env} reads has the plain HTTP address, but neither one that needs the
+        PROXY protocol nor a socket inherited from systemd.
+        """
         self.begin(secure=True, addresses={"http": "127.0.0.1 haproxy:tcp:8555:interface=127.0.0.1"})
         self.assertEqual(json.loads((self.host.data / LISTENERS_FILE).read_bytes())["http"], ["127.0.0.1:8500"])
         inherited = ListenAddress(description="systemd:domain=INET:index=0")
@@ -52,7 +55,7 @@ class FileTests(OneAgentTestCase):
         self.assertEqual(self.host.warnings, ("lost-data-files",))
 
     def test_stop(self):
-        """A stop waits for credentials that are being written."""
+        """An agent's stop does not finish while the lock for writing its credentials is held."""
         self.begin(secure=True)
         writing = self.successResultOf(self.host.agent.secured._lock.acquire())
         stopped = self.host.stop()
@@ -74,7 +77,7 @@ class WaitingTests(OneAgentTestCase):
         self.cluster.advance(1)
 
     def test_hangUp(self):
-        """SIGHUP reopens the log."""
+        """SIGHUP makes an agent that still waits for its admission create its deleted log file again."""
         log = log_file(self.host._load_configuration())
         log.open()
         self.addCleanup(log.close)
@@ -83,7 +86,7 @@ class WaitingTests(OneAgentTestCase):
         self.assertTrue((self.folder / "agent.log").exists())
 
     def test_stop(self):
-        """A stop releases the data directory."""
+        """An agent that is stopped while it waits for its admission can start again with the same data directory."""
         stopped = self.host._service
         self.stop()
         self.host.start()
@@ -92,13 +95,18 @@ class WaitingTests(OneAgentTestCase):
 
 class ClusterTests(OperatedTestCase):
     def test_tags(self):
-        """An agent's tags say which roots and gossip keys it has, also if these have not changed since its start."""
+        """
+        A newly started client agent has the same gossip tags for the CA's roots and the gossip keys as the server.
+        """
         server, client = (host.agent.pools.lan.tags for host in self.start(1, 1).agents.values())
         for name in (VERSION_TAG, RING_TAG):
             self.assertEqual(client.get(name), server[name])
 
     def test_storedServers(self):
-        """An agent finds the gossip pool by its stored addresses, although it cannot renew its credentials."""
+        """
+        A restarted client agent finds its server at the stored address, although the server starts later and its RPC
+        port is blocked.
+        """
         cluster = self.start(1, 1)
         client = cluster["client1"]
         for agent in cluster.agents.values():
@@ -111,7 +119,10 @@ class ClusterTests(OperatedTestCase):
 
     @slow
     def test_distrustBetweenClients(self):
-        """A client agent has no record of other agents, so it closes their connections with a distrusted root."""
+        """
+        After C{rotate-authority -distrust}, a client agent closes all the TLS connections that it had with other client
+        agents.
+        """
         cluster = self.start(1, 2, configuration={"transports": {"lan": "tls"}})
         cluster.advance(3)
         tls = cluster["client1"].agent.tls

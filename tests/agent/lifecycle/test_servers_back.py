@@ -39,7 +39,10 @@ class SubscriptionTests(LoggingTestCase):
         self.assertEqual(len(self.cluster.result(self.changed, 2).json()), 1)
 
     def test_serverWithoutLeader(self):
-        """A subscription leaves a server that responds, but gets no changes. Consul's servers do not end it."""
+        """
+        A client agent's health subscription still gets a change when its server is cut off from the leader, but keeps
+        responding and does not end the subscription, as Consul's servers do.
+        """
         self.patch(health_subscriptions, "LEADERLESS_SECONDS", 3600.0)
         used, others = self.subscribe()
         self.patch(self.client.agent.routing._monitor, "servers_in_use", list)  # no other request waits there
@@ -61,7 +64,10 @@ class ClosedPortTests(LoggingTestCase):
         return cluster, server, cluster["client1"]
 
     def test_heldRequest(self):
-        """A request that waits between its attempts is repeated when the port opens again."""
+        """
+        A request that would pause 300 seconds before its next attempt is answered within ten seconds after the server's
+        port opens again.
+        """
         self.patch(Retry, "pause", lambda *_: 300.0)
         cluster, _, client = self.close_port(performance={"rpc_hold_timeout": "10m"})
         request = client.request("GET", "/v1/kv/a")
@@ -70,7 +76,10 @@ class ClosedPortTests(LoggingTestCase):
         self.assertEqual(cluster.result(request, 10).status, 404)
 
     def test_catalog(self):
-        """Anti-entropy ends its pause when the port opens again."""
+        """
+        A service whose registration in the catalog has failed gets there within ten seconds after the server's port
+        opens again, although the pause before a retry is 600 seconds.
+        """
         self.patch(antientropy, "RETRY", Backoff(600.0, 600.0))
         cluster, server, client = self.close_port()
         client.agent.delegate.door.on_long_pause = lambda: None  # a held request would also report the outage

@@ -35,13 +35,19 @@ class StoresTests(TestCase):
         return sizes, cached, stores.node_id
 
     async def test_log(self) -> None:
-        """The size of a segment, and the cache."""
+        """
+        By default, the Raft log has segments of 16 MiB and caches new entries. C{raft_logstore} can set another size
+        and switch the cache off.
+        """
         self.assertEqual(await self.written(""), ([16 << 20], 3, RANDOM))
         wanted = "raft_logstore { disable_log_cache = true wal { segment_size_mb = 2 } }"
         self.assertEqual(await self.written(wanted), ([2 << 20], 0, RANDOM))
 
     async def test_eventsOfKeys(self) -> None:
-        """Their history stays over a restart. A damaged one begins anew, and without the setting it is deleted."""
+        """
+        The stored history of key/value events survives a restart, and begins empty if its file is damaged. A start
+        without the setting deletes its folder.
+        """
         directory = self.mktemp()
 
         async def reopened(hcl: str) -> int | None:
@@ -65,7 +71,10 @@ class StoresTests(TestCase):
         self.assertFalse(Path(directory, "kv-events").exists())
 
     async def test_hostID(self) -> None:
-        """The ID of the machine makes the one of the node."""
+        """
+        With C{disable_host_node_id = false}, the node ID is derived from the machine's ID, or is random if the machine
+        has none.
+        """
         *_, found = await self.written("disable_host_node_id = false")
         self.assertEqual(found, host_node_id() or RANDOM)
 
@@ -76,7 +85,10 @@ class StoresTests(TestCase):
         self.assertEqual((stores.data_directory, stores.serf), (None, ""))
 
     def test_files(self) -> None:
-        """The first file with an ID counts. The node ID is what Consul makes of it."""
+        """
+        L{host_node_id} skips missing and empty files, and derives from the first machine ID the same node ID as Consul.
+        Without such a file, it returns C{None}.
+        """
         directory = self.mktemp()
         os.makedirs(directory)
         paths = [os.path.join(directory, name) for name in "abc"]
@@ -88,7 +100,7 @@ class StoresTests(TestCase):
 
 class ErrorTests(TestCase):
     def test_deniedFile(self) -> None:
-        """A file that may not be used is named with the repair."""
+        """L{explain_error} describes a denied access to a file with the file's name and advice that mentions chmod."""
         self.assertRegex(explain_error(PermissionError(13, "denied", "node-id")), "^node-id: .* or chmod$")
 
     def test_otherDenials(self) -> None:

@@ -36,7 +36,10 @@ class VettingTests(SynchronousTestCase):
         return ""
 
     def test_refused(self) -> None:
-        """Each message names the cause."""
+        """
+        Each invalid configuration raises L{ConfigurationError} with a message that names the file and the offending key
+        or value.
+        """
         for text, words in (
             (f'pid_file = "{self.folder}/no/pid"', "pid_file"),
             (f'pid_file = "{self.folder}"', "pid_file"),
@@ -79,7 +82,7 @@ class VettingTests(SynchronousTestCase):
         self.assertIn("would not start: transports.lan", "\n".join(warnings))
 
     def test_invitation(self) -> None:
-        """An invitation must be for the agent's role."""
+        """An invitation for a client agent is accepted in a client agent's configuration, and refused in a server's."""
         (path := self.folder / "invitation").write_text(INVITATION.line())
         self.assertEqual(self.load(f'invitation_file = "{path}"'), "")
         flags = ["-server", "-bind=127.0.0.1", f"-data-dir={self.folder}/data", f"-invitation-file={path}"]
@@ -87,7 +90,10 @@ class VettingTests(SynchronousTestCase):
             load_and_validate(agent_flags(flags), Clock())
 
     def test_filesInNewDataDirectory(self) -> None:
-        """Files may be in the data directory or beside it. The start creates it; C{validate} does not."""
+        """
+        Settings may name files in or beside a data directory that does not exist yet. Validation for another machine
+        neither warns nor creates it, and validation for a start creates it with the mode 0700.
+        """
         data = self.folder / "new" / "data"
         hcl = f'pid_file = "{data}/pid"\nlog_file = "{data.parent}/"\nserver = true\nbind_addr = "127.0.0.1"'
         flags = [f"-data-dir={data}", f"-hcl={hcl}"]
@@ -99,7 +105,10 @@ class VettingTests(SynchronousTestCase):
         self.assertEqual(data.stat().st_mode & 0o777, 0o700)
 
     def test_snapshotAgent(self) -> None:
-        """A file for Consul Enterprise's snapshot agent works. What has no effect is named."""
+        """
+        A configuration for Consul Enterprise's snapshot agent is accepted. Warnings name the keys without effect, and
+        say that no snapshots are taken without a storage.
+        """
         path = self.folder / "agent.hcl"
         path.write_text(
             f'data_dir = "{self.folder}/data"\nserver = true\nbind_addr = "127.0.0.1"\n'

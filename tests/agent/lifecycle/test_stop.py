@@ -71,11 +71,17 @@ class BusyAgentTests(RestartingTestCase):
         ]
 
     def test_server(self):
-        """Each blocking query gets the present data."""
+        """
+        When a server stops, each of its open blocking queries gets a response with the status 200, and no timer or
+        watch remains.
+        """
         self.assertEqual(self.stop_while_busy("server1"), [])
 
     def test_client(self):
-        """Only the queries that wait for a server lose their connection."""
+        """
+        When a client agent stops, only the blocking queries that wait for a server fail. The others get the status 200,
+        and no timer or watch remains.
+        """
         self.assertEqual(self.stop_while_busy("client1"), ["kv/a", "health/service/db"])
 
     def test_duringStart(self):
@@ -128,15 +134,19 @@ class AutoConfigTests(DatacenterTestCase):
         self.assertTrue(self.file.exists())
 
     def test_running(self):
+        """A running agent's stop waits until the servers' C{auto_config} response is written to disk."""
         self.stop_while_writing(is_made=True)
 
     def test_starting(self):
+        """
+        The stop of an agent that is still starting waits until the servers' C{auto_config} response is written to disk.
+        """
         self.stop_while_writing(is_made=False)
 
 
 class LastMomentsTests(LoggingTestCase):
     def test_notReady(self):
-        """A load balancer turns away from a leader that hands over its leadership in order to stop."""
+        """C{/readyz} returns 503 while a stopping leader still tries to hand over its leadership."""
         leader = self.start(2).leader()
         self.assertEqual(leader.ask("GET", "/readyz").status, 200)
         self.cluster.part(["server1"], ["server2"])
@@ -145,7 +155,7 @@ class LastMomentsTests(LoggingTestCase):
         self.cluster.result(stopped)
 
     def test_remoteCommand(self):
-        """A command of C{txconsul exec} is cancelled."""
+        """Stopping an agent cancels a running job of C{txconsul exec}."""
         cancelled = []
 
         async def run_job(commands, job):
@@ -159,7 +169,9 @@ class LastMomentsTests(LoggingTestCase):
         self.assertEqual(len(cancelled), 1)
 
     def test_left(self):
-        """A server that has left does not register its node again while it serves its last requests."""
+        """
+        A service that is registered at a server which has left, but still serves requests, does not reach the catalog.
+        """
         leader = self.start(2).leader()
         (leaving,) = (one for one in self.cluster.servers if one is not leader)
         leaving.agent.leaving.leave()
@@ -172,7 +184,10 @@ class LastMomentsTests(LoggingTestCase):
 
 class SlowDiskTests(OneAgentTestCase):
     def test_registration(self):
-        """The stop waits for the file of a service."""
+        """
+        An agent's stop waits until the file of a newly registered service is written, so the service is there after the
+        next start.
+        """
         self.begin()
         disk = self.host.agent._basic.file_writer._worker = HeldWorker()
         self.host.request("PUT", "/v1/agent/service/register", {"Name": "web"}).addErrback(lambda _: None)

@@ -22,7 +22,10 @@ from txconsul.errors import ConfigurationError
 
 class ComparisonTests(ConfigurationTestCase):
     def test_examples(self):
-        """Only what the user has changed is named, by its present key."""
+        """
+        L{unapplied_settings} names the changed settings that need a restart, by their current keys. Reloadable
+        settings, defaults that are spelled out and equivalent older keys are not named.
+        """
         automatic = "auto_encrypt { tls = true } ports { grpc_tls = 8503 }"
         for before, now, keys in (
             ("", 'log_level = "warn" service { name = "web" } acl { tokens { agent = "a" } }', ""),
@@ -43,7 +46,7 @@ class ComparisonTests(ConfigurationTestCase):
             self.assertEqual(" ".join(unapplied_settings(other, one)), keys, now)
 
     def test_received(self):
-        """What the servers send for C{auto_config} is no change by the user."""
+        """L{unapplied_settings} does not name a setting that the servers have sent through C{auto_config}."""
         self.assertEqual(unapplied_settings(self.load(), self.load(received={"primary_datacenter": "dc2"})), ())
 
     @slow
@@ -86,7 +89,10 @@ class ReloadTests(ProblemsTestCase):
         return outcome.err.splitlines() + [line for line in map(formatEvent, events) if "restart" in line]
 
     def test_named(self):
-        """The command, the log and the doctor of any agent name the settings, until they are changed back."""
+        """
+        After a reload with changed settings that need a restart, C{txconsul reload}, the log and the doctor at any
+        agent name those settings. The warnings end when the settings are changed back.
+        """
         self.make(acl=ACL)
         self.start()
         text = "changed settings need a restart of the agent: alt_domain, max_query_time"
@@ -111,7 +117,10 @@ class ReloadTests(ProblemsTestCase):
         self.assertEqual(RestartingTestCase.resolve(self, "consul.service"), [self.server.address])
 
     def test_secured(self):
-        """What secured agents add to their settings is no change. A client agent says why a port stays closed."""
+        """
+        A reload of an unchanged secured agent warns of nothing. The log says once that C{ports.grpc_tls} stays closed,
+        and no longer does so after the client agent restarts with C{use_auto_cert}.
+        """
         self.make(secure=True, ports={"grpc_tls": 8503})
         with capturedLogs() as events:
             self.start()

@@ -18,7 +18,7 @@ class SettingsTests(ConfigurationTestCase):
         self.assertEqual((settings.recursors, settings.recursor_timeout), ((), 2.0))
 
     def test_said(self) -> None:
-        """Configured values are used."""
+        """L{dns_settings} takes the domains, recursors, TTLs and C{only_passing} from the configuration."""
         settings = dns_settings(
             self.load(
                 hcl="""
@@ -39,18 +39,21 @@ class SettingsTests(ConfigurationTestCase):
         self.assertTrue(settings.only_passing)
 
     def test_zeroTimeout(self) -> None:
-        """A timeout of 0 stands for the default."""
+        """A C{recursor_timeout} of 0 gives the default of two seconds."""
         hcl = 'data_dir = "d" bind_addr = "127.0.0.1" dns_config { recursor_timeout = "0s" }'
         self.assertEqual(dns_settings(self.load(hcl=hcl)).recursor_timeout, 2.0)
 
     def test_ttlOutOfRange(self) -> None:
-        """A TTL that no record can have becomes the nearest valid one."""
+        """A negative DNS TTL becomes 0, and one that is too large becomes the maximum of 2**31 - 1 seconds."""
         hcl = 'data_dir = "d" bind_addr = "127.0.0.1" dns_config { node_ttl = "-1s" service_ttl { a = "2000000h" } }'
         settings = dns_settings(self.load(hcl=hcl))
         self.assertEqual((settings.node_ttl, settings.service_ttl), (0, {"a": 2**31 - 1}))
 
     def test_recursors(self) -> None:
-        """IPv4 and IPv6 addresses with and without a port; host names are resolved."""
+        """
+        L{recursor_address} returns the host and port of an IPv4 address, IPv6 address or host name, with 53 as the
+        default port. An invalid port raises L{ValueError}.
+        """
         for text, found in (
             ("192.0.2.1", ("192.0.2.1", 53)),
             ("192.0.2.1:54", ("192.0.2.1", 54)),

@@ -13,7 +13,10 @@ class EarlyTests(ConfigurationTestCase):
     """The sockets for a configuration."""
 
     def test_opened(self) -> None:
-        """All addresses are opened, except for Unix sockets, and ports in use: the agent reports those later."""
+        """
+        L{open_early} listens on each TCP address for HTTP, and skips Unix sockets and addresses that are in use without
+        an error.
+        """
         with socket.socket() as taken:
             taken.bind(("127.0.0.1", 0))
             taken.listen()
@@ -30,7 +33,7 @@ class EarlyTests(ConfigurationTestCase):
         socket.create_connection((host, port), 5).close()
 
     def test_endpointString(self) -> None:
-        """Endpoint strings are left to the agent."""
+        """L{open_early} opens nothing for an HTTP address that is given as a Twisted endpoint string."""
         host, port = own_address()
         self.assertEqual(open_early(self.load(hcl=f'addresses {{ http = "tcp:{port}:interface={host}" }}')), {})
 

@@ -83,11 +83,17 @@ class ExpiryTests(ConfigurationTestCase, Files):
         return [name for name, port in self.ports.items() if accepts(port, *chain)]
 
     def test_renewed(self):
-        """All ports accept a chain with the renewed copy."""
+        """
+        After the intermediate certificate in C{ca_file} expires, each TLS port accepts a client that presents a renewed
+        copy of it.
+        """
         self.assertEqual(self.accepting(BELOW, MIDDLE), [*self.ports])
 
     def test_others(self):
-        """No port accepts a client without the renewed copy."""
+        """
+        No TLS port accepts a client that presents no certificate, only its own, or its own with the expired
+        intermediate.
+        """
         for chain in (), (BELOW,), (BELOW, self.old):
             self.assertEqual(self.accepting(*chain), [], len(chain))
 

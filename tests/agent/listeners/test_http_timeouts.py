@@ -30,7 +30,7 @@ class TimeoutTests(SynchronousTestCase):
         return cluster, protocol
 
     def test_readHeaderTimeout(self) -> None:
-        """The headers must arrive in time."""
+        """A client whose headers are still incomplete after C{read_header_timeout} gets the status 408."""
         cluster, protocol = self.client(b"GET /v1/status/leader HTTP/1.1\r\nHost", read_header_timeout="5s")
         cluster.advance(3)
         self.assertEqual(protocol.data, b"")
@@ -38,7 +38,10 @@ class TimeoutTests(SynchronousTestCase):
         self.assertIn(b" 408 ", protocol.data)
 
     def test_readTimeout(self) -> None:
-        """A whole request must arrive in time, even if its body does not pause."""
+        """
+        A client whose request is incomplete after C{read_timeout} gets the status 408, although it has kept sending
+        bytes of the body.
+        """
         head = b"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 99\r\n\r\n"
         cluster, protocol = self.client(head, read_timeout="9s")
         for _ in range(4):
@@ -49,7 +52,10 @@ class TimeoutTests(SynchronousTestCase):
         self.assertIn(b" 408 ", protocol.data)
 
     def test_writeTimeout(self) -> None:
-        """A blocking query that waits for longer is cut off, and a shorter one is not."""
+        """
+        The connection of a blocking query that waits beyond C{write_timeout} is closed without a response. A shorter
+        query is answered.
+        """
         for wait, is_answered in ((b"3s", True), (b"60s", False)):
             head = b"GET /v1/catalog/services?index=9999&wait=%b HTTP/1.1\r\nHost: a\r\n\r\n" % wait
             cluster, protocol = self.client(head, write_timeout="9s")
@@ -57,7 +63,7 @@ class TimeoutTests(SynchronousTestCase):
             self.assertEqual((b" 200 " in protocol.data, protocol.closed), (is_answered, not is_answered))
 
     def test_silent(self) -> None:
-        """A client that never sends anything is idle from the beginning."""
+        """A connection on which the client never sends anything is closed after C{idle_timeout}."""
         cluster, protocol = self.client(b"", idle_timeout="9s")
         cluster.advance(8)
         self.assertFalse(protocol.closed)
@@ -65,7 +71,10 @@ class TimeoutTests(SynchronousTestCase):
         self.assertTrue(protocol.closed)
 
     def test_pipelined(self) -> None:
-        """Each request has its whole time, also if data always ends within the next one."""
+        """
+        C{read_timeout} starts anew for each pipelined request: all 13 are answered, although the connection always
+        holds an incomplete request.
+        """
         request = b"GET /v1/status/leader HTTP/1.1\r\nHost: a\r\n\r\n"
         cluster, protocol = self.client(request + request[:9], read_timeout="9s")
         for _ in range(12):
@@ -75,7 +84,10 @@ class TimeoutTests(SynchronousTestCase):
         self.assertEqual((protocol.data.count(b" 200 "), b" 408 " in protocol.data), (13, False))
 
     def test_idleTimeout(self) -> None:
-        """The time begins anew with each request, and does not run during a response."""
+        """
+        C{idle_timeout} starts anew with each request and does not run while a blocking query waits. The connection is
+        closed once it has been idle for that long.
+        """
         request = b"GET /v1/status/leader HTTP/1.1\r\nHost: a\r\n\r\n"
         cluster, protocol = self.client(request, idle_timeout="9s")
         for _ in range(4):

@@ -31,6 +31,9 @@ class TransportTests(ConfigurationTestCase):
         return sum(client.is_open for client in clients)
 
     def test_countedOnce(self) -> None:
-        """Half of 32 connections are spare, and HTTP has 12 of the others."""
+        """
+        An HTTP port behind a transport accepts 28 of 64 connections, also if the transport wraps the factory and uses
+        another port. Of 32 connections in all, 16 are spare and 12 are reserved for HTTP.
+        """
         self.assertEqual(self.count_accepted(8500, lambda factory: factory), 28)
         self.assertEqual(self.count_accepted(9500, WrappingFactory), 28)

@@ -51,7 +51,10 @@ class UnixSocketTests(TestCase):
             await ports.close()
 
     async def test_modes(self):
-        """On each network, the endpoint string decides, then C{unix_sockets.mode}, then the umask and the group."""
+        """
+        A Unix socket gets the mode in its endpoint string, or else C{unix_sockets.mode}, or else the mode from the
+        umask, with read and write access added for a configured group. Each kind of network gives the same result.
+        """
         direct = DirectNetwork(reactor)
         cases = (
             (0o022, "", "unix://{}", 0o755),
@@ -71,7 +74,9 @@ class UnixSocketTests(TestCase):
             self.assertEqual(await self.mode_of(self.load(settings, address), network), expected, (case, network))
 
     async def test_networks(self):
-        """The agent's networks follow the umask also for a plugin that names no mode."""
+        """
+        A Unix socket that is opened directly through the agent's network, without a mode, gets its mode from the umask.
+        """
         for network in DirectNetwork(reactor), TwistedNetwork(DirectNetwork(reactor)):
             port = await network.listen(f"unix:{self.path}", Factory.forProtocol(Protocol))
             mode = self.mode()
@@ -79,14 +84,16 @@ class UnixSocketTests(TestCase):
             self.assertEqual(mode, 0o755)
 
     async def test_ownGroup(self):
-        """The group cannot connect until it is the configured one."""
+        """A Unix socket is not yet writable for its group at the moment when it is given to the configured group."""
         modes = []
         self.patch(shutil, "chown", lambda *_, **__: modes.append(self.mode()))
         await self.mode_of(self.load(GROUP), DirectNetwork(reactor))
         self.assertEqual(modes, [0o755])
 
     def test_warning(self):
-        """The warning names the mode, and who can connect."""
+        """
+        For a Unix socket without a configured mode, a warning gives the mode that it will get and who can connect.
+        """
         for mask, settings, words in (
             (0o022, "", "0755: only the owner can"),
             (0o002, "", "0775: only the owner and the owner's group can"),
@@ -97,12 +104,15 @@ class UnixSocketTests(TestCase):
             self.assertIn(f"{self.path} the mode {words}", self.warnings(settings))
 
     def test_warningForEachPort(self):
-        """The sockets of all ports are named."""
+        """The warning about a Unix socket without a mode appears for each of the HTTP, HTTPS and gRPC addresses."""
         for key in "http", "https", "grpc", "grpc_tls":
             self.assertIn(self.path, self.warnings(address="unix:{}", key=key), key)
 
     def test_noWarning(self):
-        """There is no warning if the agent makes no socket without a mode."""
+        """
+        There is no warning about socket modes if a mode is configured, the address is TCP, or systemd provides the
+        socket.
+        """
         self.assertEqual(self.warnings('mode = "600"'), "")
         for address in "127.0.0.1", "unix:{}:mode=600", "systemd:domain=UNIX:index=0":
             self.assertEqual(self.warnings(address=address), "", address)

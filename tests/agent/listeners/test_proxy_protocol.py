@@ -57,13 +57,19 @@ class ParserTests(SynchronousTestCase):
     """L{parse_header}."""
 
     def test_valid(self) -> None:
-        """A header is complete with its last byte, and what follows is not part of it."""
+        """
+        L{parse_header} returns C{None} until a valid PROXY header is complete. Then it returns the header's length and
+        the client's address, and ignores the bytes that follow.
+        """
         for header, client in VALID.items():
             self.assertEqual({parse_header(header[:size]) for size in range(len(header))}, {None})
             self.assertEqual(parse_header(header + WRITE), ProxyProtocolHeader(len(header), client))
 
     def test_invalid(self) -> None:
-        """Anything else is refused as soon as that is certain."""
+        """
+        L{parse_header} raises L{ValueError} for a malformed PROXY header, and for a beginning that cannot become a
+        valid one.
+        """
         for data in (
             b"G",
             b"PROXY \r\n",
@@ -79,7 +85,10 @@ class ParserTests(SynchronousTestCase):
             self.assertRaises(ValueError, parse_header, data)
 
     def test_damaged(self) -> None:
-        """A damaged header causes no other error."""
+        """
+        For a header with one random byte changed, L{parse_header} raises nothing but L{ValueError}, and reports no
+        length beyond the data.
+        """
         random = Random(1)
         for header in [*VALID] * 100:
             damaged = bytearray(header)
@@ -120,7 +129,10 @@ class AgentTests(SynchronousTestCase):
         return int(self.send(*pieces).received.split()[1])
 
     def test_writers(self) -> None:
-        """C{allow_write_http_from} sees the client, or the balancer if the header names none."""
+        """
+        C{allow_write_http_from} is checked against the client's address in the PROXY header, also if the header arrives
+        in pieces. If the header names no client, the load balancer's address is checked.
+        """
         self.start(http_config={"allow_write_http_from": ["192.0.2.0/24", f"{CLIENT_ADDRESS}/32"]})
         self.assertEqual(self.status(text("192.0.2.7") + WRITE), 200)
         self.assertEqual(self.status(text("198.51.100.7") + WRITE), 403)
@@ -129,18 +141,23 @@ class AgentTests(SynchronousTestCase):
         self.assertEqual(self.status(binary(b"", 0, 0x20), WRITE), 200)
 
     def test_secondHeader(self) -> None:
-        """The client cannot add a header of its own."""
+        """A second PROXY header on a connection is treated as a bad HTTP request and gets the status 400."""
         self.start()
         self.assertEqual(self.status(text("198.51.100.7") + text("192.0.2.7") + WRITE), 400)
 
     def test_connectionsPerClient(self) -> None:
-        """Each client has its own limit."""
+        """
+        C{http_max_conns_per_client} applies to each client address in the PROXY headers, not to the load balancer.
+        """
         self.start(limits={"http_max_conns_per_client": 1})
         statuses = [self.status(text(client) + WRITE) for client in ("192.0.2.1", "192.0.2.2", "192.0.2.1")]
         self.assertEqual(statuses, [200, 200, 429])
 
     def test_untrusted(self) -> None:
-        """By default only the loopback address may send headers. Refusals are logged once a minute."""
+        """
+        By default, a connection from another host to a PROXY port is closed without a response. Such refusals are
+        logged at most once a minute.
+        """
         self.start(allow_proxy_protocol_from=None)
         with capturedLogs() as events:
             clients = [self.send(text("127.0.0.1") + WRITE) for _ in range(3)]
@@ -150,7 +167,10 @@ class AgentTests(SynchronousTestCase):
         self.assertEqual(sum("allow_proxy_protocol_from" in formatEvent(event) for event in events), 2)
 
     def test_loopbackOnlyByDefault(self) -> None:
-        """Configured networks replace the default."""
+        """
+        C{allow_proxy_protocol_from} defaults to the loopback addresses. A configured list, even an empty one, replaces
+        them.
+        """
         for hcl, networks in (
             ("", ("127.0.0.1/32", "::1/128")),
             ('allow_proxy_protocol_from = ["10.0.0.2/32"]', ("10.0.0.2/32",)),
@@ -159,7 +179,10 @@ class AgentTests(SynchronousTestCase):
             self.assertEqual(load(agent_flags(["-dev", f"-hcl={hcl}"])).allow_proxy_protocol_from, networks)
 
     def test_withoutHeader(self) -> None:
-        """A client without a header is refused, and a slow header ends in time. A finished one has no limit."""
+        """
+        A connection that starts without a PROXY header is closed at once, and one with an unfinished header after
+        C{HEADER_SECONDS_MAX}. A connection with a complete header stays open.
+        """
         self.start()
         plain, slow, finished = self.send(WRITE), self.send(b"PROXY "), self.send(text("192.0.2.7"))
         self.assertEqual((plain.is_open, plain.received, slow.is_open), (False, b"", True))
@@ -167,7 +190,10 @@ class AgentTests(SynchronousTestCase):
         self.assertEqual((slow.is_open, finished.is_open), (False, True))
 
     def test_share(self) -> None:
-        """Unfinished headers count for the port's share of connections."""
+        """
+        Connections that have sent no PROXY header yet count toward the port's limit: a further client gets 503 until
+        they time out.
+        """
         self.patch(memory_agent, "FILES", 64)
         self.start()
         for _ in range(connections_allowed(64)):
@@ -177,7 +203,7 @@ class AgentTests(SynchronousTestCase):
         self.assertEqual(self.status(text("192.0.2.7") + WRITE), 200)
 
     def test_stop(self) -> None:
-        """A stop closes connections without a header."""
+        """Stopping the agent closes a connection whose PROXY header is unfinished."""
         self.start()
         client = self.send(b"PRO")
         self.cluster.result(self.server.stop())
@@ -185,7 +211,10 @@ class AgentTests(SynchronousTestCase):
         self.assertFalse(client.is_open)
 
     def test_nearestToClient(self) -> None:
-        """DNS sorts by the distance from the client."""
+        """
+        A DNS lookup of a prepared query with C{Near} set to C{_ip} returns first the instance at the client's address
+        in the PROXY header.
+        """
         self.start()
         hosts = [f"192.0.2.{number}" for number in range(1, 6)]
         for host in hosts:

@@ -29,14 +29,20 @@ class FirstByteTests(SynchronousTestCase):
         return connection
 
     def test_emptyRead(self):
-        """An empty read is not the first byte."""
+        """
+        The shared WAN port ignores an empty read, and hands the connection to the RPC server when the first real byte
+        arrives.
+        """
         connection = self.connect(ALLOWED)
         connection.dataReceived(b"")
         connection.dataReceived(RPC)
         self.server_port.accept.assert_called_once()
 
     def test_dataAfterAbort(self):
-        """What a transport still delivers after the timeout is ignored."""
+        """
+        The shared WAN port does not hand a connection to the RPC server if its first byte arrives after the handshake
+        timeout.
+        """
         connection = self.connect(ALLOWED)
         self.below.clock.advance(5)
         connection.dataReceived(RPC)

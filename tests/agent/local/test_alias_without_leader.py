@@ -13,7 +13,10 @@ class AliasWithoutLeaderTests(SynchronousTestCase):
 
     @slow
     def test_staysPassing(self) -> None:
-        """The alias follows the remaining server's catalog, so its service is not deregistered."""
+        """
+        A service with an alias check of a node stays registered and healthy while the servers have no leader, for
+        longer than its C{DeregisterCriticalServiceAfter}.
+        """
         with MemoryCluster(2, 1) as cluster:
             cluster.advance(15)
             client = cluster["client1"]

@@ -27,13 +27,13 @@ class AliasTests(SynchronousTestCase):
         return {check.status for check in self.registrations.checks_of("")}
 
     def test_movedCheck(self):
-        """A check that has moved to another service no longer counts."""
+        """An alias of a service passes once that service's critical check has been registered for another service."""
         self.register("alias", alias_service="web")
         self.register("ttl", service_id="db", ttl=60 * SECOND)
         self.assertEqual(self.statuses(), {"passing"})
 
     def test_manyOfTheNode(self):
-        """The node's aliases wake each other, which does not exhaust the stack."""
+        """All 220 alias checks of one service pass when its check passes, without exhausting the stack."""
         with self.registrations._local.at_once():
             for number in range(220):
                 self.register(f"alias{number}", alias_service="web")

@@ -54,14 +54,20 @@ class DifferenceTests(SynchronousTestCase):
     """Which differences count."""
 
     def test_services(self) -> None:
-        """Indexes and the form of empty values do not count; everything else does."""
+        """
+        L{same_service} ignores Raft indexes and the difference between empty and missing values, but not a different
+        port or tags.
+        """
         one = NodeService(id="web", service="web", tags=(), meta={})
         self.assertTrue(same_service(one, NodeService(id="web", service="web", create_index=4, modify_index=9)))
         self.assertFalse(same_service(one, NodeService(id="web", service="web", port=1)))
         self.assertFalse(same_service(one, NodeService(id="web", service="web", tags=("a",))))
 
     def test_namedPorts(self) -> None:
-        """The default port is sent in C{Port} too, for servers that do not know named ports."""
+        """
+        A service with named ports is sent with its default port in C{Port} too. L{same_service} accepts a copy without
+        C{Port}, but not one without the named ports.
+        """
         ports = (ServicePort(name="http", port=8080, default=True),)
         one = NodeService(id="web", service="web", port=8080, ports=ports)
         self.assertTrue(same_service(one, msgspec.structs.replace(one, port=0)))
@@ -74,7 +80,10 @@ class DifferenceTests(SynchronousTestCase):
         self.assertTrue(local.services["web"].in_sync)
 
     def test_checks(self) -> None:
-        """An output only counts if it is not sent later."""
+        """
+        L{same_check} compares the output only with C{with_output}, always compares the status, and ignores the case of
+        the node's name.
+        """
         one = HealthCheck(node="a", check_id="c", status=PASSING, output="1")
         other = msgspec.structs.replace(one, output="2", node="A")
         self.assertFalse(same_check(one, other, with_output=True))
@@ -82,7 +91,10 @@ class DifferenceTests(SynchronousTestCase):
         self.assertFalse(same_check(one, msgspec.structs.replace(one, status=CRITICAL), with_output=False))
 
     def test_scale(self) -> None:
-        """The interval grows by its first value with each doubling of the cluster above 128 nodes."""
+        """
+        The factor for the interval between comparisons is 1 up to 128 nodes, and grows by 1 with each doubling above
+        that.
+        """
         self.assertEqual([scale(n) for n in (0, 1, 128, 129, 256, 257, 1024)], [1, 1, 1, 2, 2, 3, 4])
 
 
@@ -97,7 +109,10 @@ class CompareTests(SynchronousTestCase):
             self.local.add_service(one)
 
     def test_steps(self) -> None:
-        """The number of steps grows with the objects on both sides."""
+        """
+        L{compare} takes one step for each C{STEP_ROWS} local services, catalog services and catalog checks. Equal
+        services are marked as in sync, and checks that only the catalog has are marked for deletion.
+        """
         checks = [HealthCheck(check_id=f"c{n}") for n in range(2 * STEP_ROWS)]
         self.assertEqual(len([*compare(self.local, self.services, checks)]), 3 + 3 + 2)
         self.assertTrue(all(one.in_sync for one in self.local.services.values()))
@@ -124,7 +139,8 @@ class RepairTests(SynchronousTestCase):
 
     def test_batches(self) -> None:
         """
-        The first request also registers the node. Many requests for services with their checks follow at once.
+        L{repairs} first yields a single request that registers the node and its own check. The services follow with
+        their checks in batches of C{REPAIRS_AT_ONCE}, and skip the update of the node.
         """
         local = LocalState(0.0, False, Random(1))
         for number in range(REPAIRS_AT_ONCE + 2):
@@ -193,7 +209,7 @@ class RepairTests(SynchronousTestCase):
         self.assertEqual([one.request.service.id for batch in repairs(local, NODE) for one in batch], ["first", "web"])
 
     def test_nodeAlone(self) -> None:
-        """Without other changes, only the node is sent."""
+        """For a new agent without services or checks, L{repairs} yields one request, which registers only the node."""
         ((one,),) = repairs(LocalState(0.0, False, Random(1)), NODE)
         self.assertEqual((one.request.service, one.request.checks), (None, None))
 
@@ -202,7 +218,10 @@ class DescribeTests(SynchronousTestCase):
     """The log messages for completed requests."""
 
     def test_each(self) -> None:
-        """New and removed services and checks, and the node."""
+        """
+        L{describe} returns the log message for each kind of request: a synced node, service or check, and a
+        deregistered service or check.
+        """
         web = NodeService(id="web1")
         for request, words in (
             (RegisterRequest(node="n"), "Synced node info"),
@@ -234,7 +253,7 @@ class SyncTests(SynchronousTestCase):
         return [check for one in requests for check in getattr(one, "checks", None) or ()]
 
     def test_atOnce(self) -> None:
-        """A registration is sent in the same turn, a service together with its checks."""
+        """A new service and its check reach the catalog without delay, in a single Raft proposal."""
         self.register("web", ttl("beat", status=PASSING), port=80)
         before = len(self.agent.served.consensus.proposed)
         self.agent.clock.advance(0)
@@ -262,7 +281,10 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual(len(self.agent.served.consensus.proposed), before)
 
     def test_outputWaits(self) -> None:
-        """If only the output has changed, it is sent within one and a half intervals; a new status immediately."""
+        """
+        A check's new output reaches the catalog only after a delay if its status is unchanged, and at once if the
+        status changes too.
+        """
         self.register("web", ttl("beat", status=PASSING))
         self.agent.clock.advance(0)
         self.agent.registrations.update_check("beat", PASSING, "first")
@@ -276,7 +298,10 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual(self.agent.checks()["beat"].output, "third")
 
     def test_firstResultEarly(self) -> None:
-        """A result that arrives before the registration was sent is written separately after it."""
+        """
+        If a check passes before its registration was sent, the catalog first gets the initial critical status and then
+        the result.
+        """
         before = len(self.agent.served.consensus.proposed)
         self.register("web", ttl("beat"))
         self.agent.registrations.update_check("beat", PASSING, "well")
@@ -294,7 +319,10 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual([one.status for one in self.sent_checks(before)], [PASSING])
 
     def test_firstOutputEarly(self) -> None:
-        """If only the output differs, it is sent later as usual."""
+        """
+        If a new check gets an output without a change of status before it was sent, only the registration is written at
+        once. The output follows later.
+        """
         before = len(self.agent.served.consensus.proposed)
         self.register("web", ttl("beat", status=PASSING))
         self.agent.registrations.update_check("beat", PASSING, "well")
@@ -305,7 +333,9 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual(self.agent.checks()["beat"].output, "well")
 
     def test_unreachableMeanwhile(self) -> None:
-        """While the servers are unreachable, only the latest state is kept."""
+        """
+        A check that changes while there is no leader is sent only once, in its latest state, when a leader is back.
+        """
         self.agent.served.consensus.refused = NoLeader()
         self.agent.served.context.status = self.agent.served.context.status._replace(
             is_leader=False, leader_known=False
@@ -321,7 +351,10 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual([(one.status, one.output) for one in sent], [(PASSING, "well")])
 
     def test_strangers(self) -> None:
-        """Changes by others in the catalog are reverted by the next comparison; the servers' own entries stay."""
+        """
+        The next comparison removes a service and a check that others have written to the agent's node in the catalog,
+        and reverts an edited port. The C{consul} service and the C{serfHealth} check stay.
+        """
         self.register("web", port=80)
         self.agent.clock.advance(0)
         stranger = NodeService(id="stranger", service="stranger")
@@ -347,7 +380,10 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual([*self.agent.checks()], ["beat"])
 
     def test_overriddenTags(self) -> None:
-        """With enable_tag_override, the catalog's tags are used; otherwise the agent's."""
+        """
+        If a service's tags are changed in the catalog, the agent adopts them with C{enable_tag_override}, and otherwise
+        restores its own.
+        """
         for name, allowed in (("free", True), ("bound", False)):
             self.register(name, tags=("old",), enable_tag_override=allowed)
             self.agent.clock.advance(0)
@@ -360,8 +396,8 @@ class SyncTests(SynchronousTestCase):
 
     def test_virtualAddress(self) -> None:
         """
-        A mesh service gets the virtual address that the servers have assigned a moment later; then the queries for it
-        end.
+        The agent fetches a new mesh service's virtual address from the catalog with one extra query. Registering the
+        service again writes nothing and keeps that address.
         """
         entry = SystemMetadataEntry(key="virtual-ips", value="true")
         request = SystemMetadataRequest(datacenter="dc1", op="upsert", entry=entry)
@@ -382,7 +418,7 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual(self.agent.registrations.services()["web"].tagged_addresses, found)
 
     def test_triedAgain(self) -> None:
-        """Failed requests are retried with growing pauses until they succeed."""
+        """A registration that the servers refuse is retried, and reaches the catalog once they accept it."""
         self.agent.served.consensus.refused = InvalidRequest("not now")
         self.register("web")
         self.agent.clock.pump([0.5] * 20)
@@ -411,7 +447,7 @@ class SyncTests(SynchronousTestCase):
             self.assertEqual(len(compared), count)
 
     def test_noLeader(self) -> None:
-        """Without a leader, nothing is lost; when there is one, everything is sent."""
+        """A service that is registered while there is no leader reaches the catalog once there is one."""
         self.agent.served.consensus.refused = NoLeader()
         self.agent.served.context.status = self.agent.served.context.status._replace(
             is_leader=False, leader_known=False
@@ -424,7 +460,9 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual([*self.agent.services()], ["web"])
 
     def test_anyError(self) -> None:
-        """After a round with an unexpected exception, at any point, there is a next one."""
+        """
+        Anti-entropy still syncs a new service after a round in which counting the nodes raised an unexpected exception.
+        """
         agent = self.agent
         sizes = iter([RuntimeError("no pool"), 1, 1, 1])
 
@@ -443,7 +481,10 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual([*agent.services()], ["web"])
 
     def test_settled(self) -> None:
-        """The response to a change waits until the catalog has it, at most half a second."""
+        """
+        A registration is answered when its write to the catalog is done, or after C{SETTLE_SECONDS} if that write
+        hangs.
+        """
         self.agent.clock.advance(0)
         self.assertIsNone(self.agent.entropy.when_synced())
         for answered in (True, False):
@@ -461,7 +502,9 @@ class SyncTests(SynchronousTestCase):
             self.successResultOf(waiting)
 
     def test_settledNextTime(self) -> None:
-        """A change during a synchronization waits for the next one."""
+        """
+        A registration that arrives while an earlier one is being written is answered only when its own write is done.
+        """
         sent: list[Deferred[None]] = []
         self.patch(self.agent.served.consensus, "propose", lambda data, record: sent.append(Deferred()) or sent[-1])
         waiting = []
@@ -488,7 +531,7 @@ class SyncTests(SynchronousTestCase):
         self.assertEqual(self.agent.checks()["beat"].status, CRITICAL)
 
     def test_stoppedComparing(self) -> None:
-        """A comparison over several turns ends with the service."""
+        """Stopping anti-entropy ends a comparison that is spread over several turns of the reactor."""
         agent = self.agent
         agent.entropy._slices = TimeSlicer(agent.clock, 0.0, 0.001)
         for number in range(3 * STEP_ROWS):
@@ -564,7 +607,10 @@ class ConvergenceTests(SynchronousTestCase):
     @settings(max_examples=tries(6))
     @given(STEPS)
     def test_model(self, steps: list[Any]) -> None:
-        """Any sequence of registrations, changes by others and failures gives the same result as the model."""
+        """
+        After any sequence of registrations, foreign writes and failures, the catalog and the agent end with the
+        services and checks of a simple model. No further writes follow, and a stop leaves no delayed call.
+        """
         agent, model = LocalAgent(), Model()
         agent.start()
         for step in steps:
@@ -619,7 +665,10 @@ class TokenTests(SynchronousTestCase):
     """The tokens of the requests."""
 
     def test_eachItsOwn(self) -> None:
-        """The node is first, with the agent's token; then each service with its own, or the configured one."""
+        """
+        The node is registered first, with the agent token. A service uses its own token, or else the token for
+        configuration files if it comes from one, or else the default token.
+        """
         local = LocalState(0.0, False, Random(1))
         local.add_service(NodeService(id="own", service="own"), "mine")
         local.add_service(NodeService(id="file", service="file"), configured=True)

@@ -49,7 +49,10 @@ class UsualTokensTests(SynchronousTestCase):
         return {id: row["Service"] for id, row in self.ask("GET", f"catalog/node/{node}")["Services"].items()}
 
     def test_sidecar(self) -> None:
-        """A service with its sidecar is registered, and removed."""
+        """
+        A service and its sidecar reach the catalog with a token for the service's name only. Both are removed when the
+        agent restarts without them.
+        """
         self.start("a", {"name": "web", "port": 80, "connect": {"sidecar_service": {}}})
         self.assertEqual(sorted(self.services("a")), ["web", "web-sidecar-proxy"])
         self.start("a")
@@ -72,7 +75,10 @@ class UsualTokensTests(SynchronousTestCase):
 
     @slow
     def test_repairBesideRefused(self) -> None:
-        """The catalog is repaired although the servers refuse one service, and another one changes every second."""
+        """
+        A service that was deleted from the catalog is restored, although the servers keep refusing a second service and
+        the check of a third changes every second. Each of those changes arrives within a second.
+        """
         check = {"ttl": "1h"}
         self.start(
             "a", {"name": "odd", "address": "0.0.0.0", "check": check}, {"name": "db"}, {"name": "web", "check": check}
@@ -109,7 +115,10 @@ class UsualTokensTests(SynchronousTestCase):
         self.assertEqual((self.services("a"), self.ask("GET", "health/checks/db")), ({"db": "db"}, []))
 
     def test_unknownRows(self) -> None:
-        """A removal is not repeated when the servers have responded that the row does not exist."""
+        """
+        The agent forgets a deregistered service and check that the catalog no longer has, although its agent token may
+        only read the node.
+        """
         self.start("a", {"name": "web"}, {"name": "db", "check": {"ttl": "1h"}})
         self.use_node_token("read")
         self.cluster.advance(1)
@@ -135,7 +144,10 @@ class UsualTokensTests(SynchronousTestCase):
 
     @slow
     def test_oversizedNeighbor(self) -> None:
-        """A failure reaches the catalog while another service is too large for it. Each check repeats the tags."""
+        """
+        A check's failure reaches the catalog within a second while another service is too large to be registered. That
+        service is large because each of its 90 checks repeats its long tag.
+        """
         self.start("a", {"name": "web", "check": {"ttl": "1h", "status": "passing"}})
         self.change("service/register", {"Name": "large", "Tags": ["x" * 400_000], "Checks": [{"TTL": "1h"}] * 90})
         self.change("check/fail/service:web")

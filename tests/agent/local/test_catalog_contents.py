@@ -42,7 +42,10 @@ class FirstFailureTests(CatalogTestCase):
         return self.agent.checks()[id].output
 
     def test_new(self):
-        """The result may come before or after the catalog has the check. As in Consul, a success waits."""
+        """
+        The first output of a new critical or warning check reaches the catalog at once, whether or not the check was
+        synced before. Later outputs, and all outputs of a passing check, are not sent at once.
+        """
         for status, stored in ((CRITICAL, "first"), (WARNING, "first"), (PASSING, "")):
             for id in (f"{status}-before", f"{status}-after"):
                 self.register(check=CheckType(check_id=id, ttl=TTL, status=status))
@@ -52,7 +55,10 @@ class FirstFailureTests(CatalogTestCase):
                 self.assertEqual(found, [stored] * 4, id)
 
     def test_changed(self):
-        """A check with another definition is like a new one. One that is only registered again is not."""
+        """
+        After a critical check is registered with a new definition, its next output reaches the catalog at once. After
+        an identical registration, it does not.
+        """
         self.register(check=CheckType(check_id="c", ttl=TTL))
         self.report(CRITICAL, "first")
         self.register(check=CheckType(check_id="c", ttl=TTL))
@@ -80,7 +86,10 @@ class CopiedFieldTests(CatalogTestCase):
         ]
 
     def test_registeredAgain(self):
-        """Each field is as if the check had been added to the changed service."""
+        """
+        After a service is registered again with another name or other tags, its checks equal those of a service that
+        had these values from the start, at the agent and in the catalog.
+        """
         for fields in ({"name": "shop", "tags": ("old",)}, {"tags": ("new",)}, {}):
             self.setUp()
             self.add_checks(**fields)
@@ -92,7 +101,10 @@ class CopiedFieldTests(CatalogTestCase):
             self.assertEqual(self.all_fields(), expected)
 
     def test_overriddenTags(self):
-        """Tags that win in the catalog reach the checks."""
+        """
+        With C{enable_tag_override}, tags that were changed in the catalog are copied to all the service's checks, at
+        the agent and in the catalog.
+        """
         self.add_checks(tags=("old",), enable_tag_override=True)
         self.write_to_catalog(service=replace(self.agent.services()["web"], tags=("new",)))
         self.compare()
@@ -109,7 +121,10 @@ class RemovalTests(CatalogTestCase):
         return [(event["log_level"], formatEvent(event)) for event in events if "/register" in formatEvent(event)]
 
     def test_onlyInCatalog(self):
-        """A service and a check each get a warning with their route. The service's checks get none."""
+        """
+        When the agent removes a service and a node check that only the catalog had, it warns about each and names the
+        API route for registering it at the agent. The service's own check gets no warning.
+        """
         checks = (HealthCheck(check_id="disk"), HealthCheck(check_id="port", service_id="billing"))
         self.write_to_catalog(service=NodeService(service="billing"), checks=checks)
         service, check = self.advice(self.compare)
@@ -118,14 +133,17 @@ class RemovalTests(CatalogTestCase):
         self.assertRegex(check[1], "/v1/agent/check/register .* check=disk node=a$")
 
     def test_deregistered(self):
-        """An ordinary deregistration needs no explanation."""
+        """Deregistering a service at the agent logs no advice about how to register it."""
         self.register(check=CheckType(ttl=TTL))
         self.compare()
         self.own.deregister_service("web")
         self.assertEqual(self.advice(self.compare), [])
 
     def test_start(self):
-        """What is found at the start may have been deleted from a configuration file, so it is no warning."""
+        """
+        A service that only the catalog has when the agent starts is logged at the level C{info}, because it may just
+        have been deleted from a configuration file.
+        """
         self.agent = LocalAgent()
         self.addCleanup(self.agent.stop)
         self.write_to_catalog(service=NodeService(service="billing"))

@@ -50,7 +50,10 @@ class NodeTests(SynchronousTestCase):
     """L{same_node}."""
 
     def test_fields(self) -> None:
-        """A node differs from the catalog's by any field that it registers."""
+        """
+        L{same_node} is false if the catalog's node has another ID, datacenter, address, locality, tagged addresses or
+        metadata.
+        """
         self.assertTrue(same_node(RegisterRequest(), Node()))
         for other in (
             Node(id="other"),

@@ -31,7 +31,10 @@ class SettingsTests(ConfigurationTestCase):
         return self.load(hcl="\n".join((hcl, "tls { internal_rpc {", *lines, "} }")))
 
     def test_limits(self) -> None:
-        """Scripts are disabled, enabled for files, or enabled; the output has a limit."""
+        """
+        Script checks are off by default. C{enable_local_script_checks} allows those from files, and
+        C{enable_script_checks} allows all. C{check_output_max_size} replaces the output limit of 4096.
+        """
         self.assertEqual(check_limits(self.load()), CheckLimits(4096, False, False))
         self.assertEqual(
             check_limits(self.load(hcl="enable_local_script_checks = true")), CheckLimits(4096, False, True)
@@ -44,7 +47,10 @@ class SettingsTests(ConfigurationTestCase):
         self.assertEqual(check_identity(self.configured("")), (ANONYMOUS, ""))
 
     def test_agentsTLS(self) -> None:
-        """With C{enable_agent_tls_for_checks}: the certificate and the CAs. The host of the address is verified."""
+        """
+        With C{enable_agent_tls_for_checks}, checks use the agent's certificate and CA. They verify the checked host's
+        own name, not the agent's C{server_name}.
+        """
         configuration = self.configured('enable_agent_tls_for_checks = true\nserver_name = "srv.example"')
         shown, _ = check_identity(configuration)
         self.assertEqual((len(shown.chain), len(shown.trusted)), (1, 1))
@@ -52,7 +58,7 @@ class SettingsTests(ConfigurationTestCase):
         self.assertEqual(options.name("web.example"), "web.example")
 
     def test_unusable(self) -> None:
-        """A missing file is an error."""
+        """With C{enable_agent_tls_for_checks}, a missing C{ca_file} raises L{TLSUnusable} with the file's name."""
         hcl = 'enable_agent_tls_for_checks = true\ntls { internal_rpc { ca_file = "absent" } }'
         error = self.assertRaises(TLSUnusable, check_identity, self.load(hcl=hcl))
         self.assertEqual(str(error), "ca_file absent: No such file or directory")

@@ -47,7 +47,10 @@ class RunningTests(SynchronousTestCase):
         return [(one["web-sidecar-proxy"].proxy.config or {}).get("protocol") for one in found]
 
     def test_followed(self) -> None:
-        """The sidecar has the values of the entries from its registration on, also after changes."""
+        """
+        A sidecar has the protocol of its C{service-defaults} entry at the agent and in the catalog, also after the
+        entry changes. The one blocking query for this ends when the service is deregistered.
+        """
         self.put("http")
         connect = ServiceConnect(sidecar_service=ServiceDefinition())
         definition = ServiceDefinition(name="web", port=80, connect=connect)
@@ -100,7 +103,10 @@ class AskingTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_changedRegistration(self) -> None:
-        """Until the next response, a changed proxy keeps the values of the entries, unless it has another service."""
+        """
+        Until the servers respond again, a proxy that is registered with changes keeps its values from config entries,
+        unless its destination service has changed.
+        """
         self.entries.startService()
         self.addCleanup(self.entries.stopService)
         for destination, config in ("web", {"protocol": "http"}), ("db", None):
@@ -132,7 +138,10 @@ class AskingTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_oneJob(self) -> None:
-        """All services have one job. It fails while the query of one of them does, whatever the others get."""
+        """
+        The queries for all proxies' config entries are reported as one job. That job is retrying while one query fails,
+        and is ok again when the failing proxy is removed.
+        """
         self.entries.startService()
         self.entries.follow(SIDECAR, "")
         self.entries.follow(replace(SIDECAR, id="other"), "")
@@ -144,7 +153,10 @@ class AskingTests(SynchronousTestCase):
         self.entries.stopService()
 
     def test_disabled(self) -> None:
-        """C{enable_central_service_config = false}; and services without entries."""
+        """
+        No config entries are fetched or merged for a service that is no proxy, or for any service if central
+        configuration is disabled.
+        """
         self.entries.startService()
         plain = NodeService(id="web", service="web")
         self.assertIs(self.entries.follow(plain, ""), plain)

@@ -178,7 +178,10 @@ class HistoryTests(CrashTestCase):
             self.assertHasOldOrNewChecks(self.restarted(image), versions)
 
     def test_movedCheck(self) -> None:
-        """A check moves to another service. Only the log protects this, since a swap has no safe order."""
+        """
+        After a power cut at any point while a check moves to another service, the agent restarts with the state from
+        before or after one of the requests.
+        """
         self.check_powerCut([register(1, "a")], [register(2, "b"), register(1, "a", name="db")])
 
 
@@ -201,7 +204,7 @@ class RecoveryTests(CrashTestCase):
         return self.root, self.disk
 
     def test_secondPowerCut(self) -> None:
-        """The start may be interrupted too."""
+        """A power cut at any point of the recovery from a crash still leaves the new checks for the next start."""
         root, disk = self.crashed()
         moments = [disk.moment()]
         disk.on_change = lambda: moments.append(disk.moment())
@@ -210,7 +213,10 @@ class RecoveryTests(CrashTestCase):
             self.assertEqual(self.restarted(image), self.new)
 
     def test_fullDisk(self) -> None:
-        """The agent starts with the new checks, although it cannot store them."""
+        """
+        After a crash during a replacement of checks, the agent starts with the new checks even if the disk refuses all
+        writes.
+        """
         root, _ = self.crashed()
         self.refuse("write", "")
         self.assertEqual(services_of(self.started(root)), self.new)
@@ -225,13 +231,13 @@ class RecoveryTests(CrashTestCase):
         self.assertEqual(self.restarted(disk.moment().shown), self.new)
 
     def test_emptyLog(self) -> None:
-        """Afterwards the log is empty, so programs that do not know it miss nothing."""
+        """After the recovery from a crash, the redo log is empty, so a release that does not read it misses nothing."""
         root, _ = self.crashed()
         self.started(root)
         self.assertEqual((root / LOG).read_bytes(), b"")
 
     def test_validation(self) -> None:
-        """A validation changes no file, since the agent may be writing them, or run as another user."""
+        """Validating a configuration changes no file in the data directory of a crashed agent."""
         root, disk = self.crashed()
         before = disk.moment().shown
         check = 'check { id = "c" name = "c" ttl = "1s" }'
@@ -280,7 +286,7 @@ class DiskErrorTests(CrashTestCase):
         self.assertKeepsChecks(deregister)
 
     def test_fullDisk(self) -> None:
-        """A replacement without space deletes no old check."""
+        """If a full disk refuses a replacement of a service's checks, a restarted agent still has the old checks."""
         self.store(register(1, "a"))
         self.refuse("write", "")
         (old, _), moments = self.interrupt(register(2, "b"))
@@ -295,7 +301,10 @@ class DiskErrorTests(CrashTestCase):
             self.assertEqual(self.restarted(image), {})
 
     def test_repeatedRemoval(self) -> None:
-        """The checks stay for as long as the file of their service cannot be deleted."""
+        """
+        While a deregistered service's file cannot be deleted, repeated attempts keep its checks' files, so a restart
+        finds the service with its checks.
+        """
         self.store(register(1, "a"))
         old = services_of(self.own)
         self.refuse("unlink", "services/")
@@ -313,7 +322,10 @@ class LeftoverTests(CrashTestCase):
             self.assertEqual(self.restarted(image), services_of(self.own))
 
     def test_stateOfRemovedCheck(self) -> None:
-        """A new TTL check does not pass by the state that an interrupted removal has left."""
+        """
+        A TTL check that is registered again is critical after a restart, although its failed removal left a file with
+        the status C{passing}.
+        """
         self.store(register(1, "a"), lambda own: own.update_check("a", PASSING, ""))
         (state,) = (self.root / "checks/state").iterdir()
         self.refuse("unlink", "state/")
@@ -349,9 +361,9 @@ class CostTests(CrashTestCase):
         return len({one for one in syncs if one}) + syncs.count(False)
 
     def test_replacement(self) -> None:
-        """The log is synced with the new files, and the directories are synced together."""
+        """Replacing a service's checks and adding a sidecar takes only two rounds of simultaneous disk syncs."""
         self.assertEqual(self.rounds(register(2, "b", "c", sidecar=True)), 2)
 
     def test_removal(self) -> None:
-        """A removal syncs the log, and then the directories."""
+        """Deregistering a service with two checks takes only two rounds of simultaneous disk syncs."""
         self.assertEqual(self.rounds(deregister), 2)

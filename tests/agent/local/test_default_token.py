@@ -35,7 +35,10 @@ class DefaultTokenTests(LoggingTestCase):
         self.cluster.advance(10)
 
     def test_withoutToken(self):
-        """Services and checks return to the catalog with the new default token."""
+        """
+        A service and a check that were registered without a token are synced with the new default token after the old
+        one is deleted.
+        """
         self.put("agent/service/register", {"Name": "web"}, secret="")
         self.put("agent/check/register", {"Name": "disk", "TTL": "1h", "Status": "passing"}, secret="")
         self.rotate()
@@ -44,7 +47,10 @@ class DefaultTokenTests(LoggingTestCase):
         self.assertIn("disk", [check["CheckID"] for check in self.get("health/node/client1")])
 
     def test_revokedToken(self):
-        """A request's own token is never replaced, even if it was the default token too."""
+        """
+        Services that were registered with an explicit token are no longer synced after that token is deleted, even if
+        it was also the default token and a new default exists.
+        """
         self.put("agent/service/register", {"Name": "header"}, secret=self.old["SecretID"])
         self.put(f"agent/service/register?token={self.old['SecretID']}", {"Name": "query"}, secret="")
         self.rotate()
@@ -60,7 +66,10 @@ class DefaultTokenTests(LoggingTestCase):
         self.assertEqual(self.get("agent/service/web-sidecar-proxy")["Proxy"]["Config"], {"protocol": "http"})
 
     def test_alias(self):
-        """An alias of another node does not fail when the old token is deleted."""
+        """
+        An alias check of another node that was registered without a token keeps passing when the default token is
+        replaced and the old one deleted.
+        """
         self.put("agent/check/register", {"Name": "alias", "AliasNode": "server1"}, secret="")
         self.cluster.advance(2)
         self.rotate()
@@ -87,7 +96,10 @@ class DefaultTokenTests(LoggingTestCase):
         self.put("agent/token/default", {"Token": secret})
 
     def test_storedToken(self):
-        """The stored token is used if the default token is empty, too narrow or unknown."""
+        """
+        Services and checks that were registered without a token are synced with the default token of that time if the
+        present default token is empty, too narrow or unknown.
+        """
         expected = self.register_all()
         for secret in ("", self.token('key "a" { policy = "read" }')["SecretID"], "unknown"):
             self.set_default(secret)
@@ -95,7 +107,10 @@ class DefaultTokenTests(LoggingTestCase):
             self.assertEqual(self.listed(), expected)
 
     def test_secret(self):
-        """No response and no line of the log has the stored token, also when it is denied."""
+        """
+        The former default token that is stored with a registration appears in no log line and no response of the agent,
+        even when syncing with it is denied.
+        """
         self.register_all()
         self.rotate()
         self.set_default("")
@@ -105,7 +120,7 @@ class DefaultTokenTests(LoggingTestCase):
         self.assertNotIn(self.old["SecretID"], repr([self.lines(), *(self.get(f"agent/{path}") for path in paths)]))
 
     def test_ownTokenDeleted(self):
-        """The default token of the registration does not replace the own token of a sidecar."""
+        """A sidecar whose own token was deleted is not synced with the default token, while its service still is."""
         sidecar = {"SidecarService": {"Token": self.new["SecretID"]}}
         self.put("agent/service/register", {"Name": "web", "Port": 80, "Connect": sidecar}, secret="")
         ask(self.client, "DELETE", f"acl/token/{self.new['AccessorID']}")
@@ -113,7 +128,7 @@ class DefaultTokenTests(LoggingTestCase):
         self.assertEqual(self.listed(), {"web"})
 
     def test_anonymous(self):
-        """A deleted stored token does not block a service that may be registered without any token."""
+        """A service whose stored default token was deleted is still synced if the anonymous token may register it."""
         self.put("agent/service/register", {"Name": "web"}, secret="")
         self.put("acl/token/00000000-0000-0000-0000-000000000002", {"Policies": self.old["Policies"]})
         self.rotate()
@@ -134,7 +149,10 @@ class DefaultTokenTests(LoggingTestCase):
             self.assertEqual(self.get("agent/checks")["alias"]["Status"], "passing")
 
     def test_customizations(self):
-        """A proxy is in the catalog without its Envoy JSON only if neither token has C{mesh:write}."""
+        """
+        A proxy's custom Envoy JSON reaches the catalog if the stored default token has C{mesh:write}, although the
+        present one does not. If neither has it, the proxy is registered without that JSON.
+        """
         wide, config = self.token(RULES + ' mesh = "write"'), {"envoy_local_cluster_json": "{}"}
         self.set_default(wide["SecretID"])
         proxy = {"DestinationServiceName": "web", "Config": config}

@@ -18,7 +18,7 @@ class DenialTests(SynchronousTestCase):
     """Single steps of a synchronization, whose requests fail."""
 
     def test_repair(self):
-        """Only a denial is handled as one. Other errors fail the synchronization, so that it is repeated."""
+        """An error other than a denied permission fails the synchronization, and is not handled as a denial."""
         self.patch(antientropy, "repairs", lambda *arguments: [[Mock()]])
         for error in (InvalidRequest(), NoLeader()):
             syncer = Mock(_send_repair=Mock(return_value=fail(error)), _results_of=Mock(return_value=()))
@@ -26,7 +26,10 @@ class DenialTests(SynchronousTestCase):
             syncer._handle_denial.assert_not_called()
 
     def test_withdrawal(self):
-        """A denied withdrawal is logged. One that fails otherwise is repeated too."""
+        """
+        If withdrawing a service from the catalog is denied, an error is logged and nothing is raised. L{NoLeader} is
+        raised instead of logged.
+        """
         for error, is_raised in ((PermissionDenied(), False), (NoLeader(), True)):
             syncer = Mock(_send=Mock(return_value=fail(error)))
             done = Deferred.fromCoroutine(AntiEntropy._withdraw(syncer, {"web": PermissionDenied()}))
@@ -34,7 +37,10 @@ class DenialTests(SynchronousTestCase):
             self.assertEqual(syncer._log.error.called, not is_raised)
 
     def test_report(self):
-        """A result counts as unreported only if a retry would not help, since its service may then be withdrawn."""
+        """
+        Reporting a check's status returns true if it was written, and false if a retry cannot help: for an unknown
+        check, a denial or an unknown method. Temporary errors and an outdated report are raised.
+        """
         self.patch(antientropy, "status_request", Mock())
 
         def report(response):
@@ -48,7 +54,10 @@ class DenialTests(SynchronousTestCase):
             self.failureResultOf(report(fail(error())), error)
 
     def test_customizations(self):
-        """A proxy is registered without its customizations only if the token lacks C{mesh:write}."""
+        """
+        A refused proxy is sent again without its Envoy customizations only if the error is a denial for lack of
+        C{mesh:write}. Any other error is passed on.
+        """
         request = RegisterRequest(node="node", service=NodeService(id="proxy", service="proxy"))
         for error, is_sent in (
             (PermissionDenied("lacks permission 'mesh:write'"), True),

@@ -95,7 +95,10 @@ class TableTests(TimesTestCase):
 
     @slow
     def test_dead(self):
-        """Dead services are removed after their time, and not before."""
+        """
+        For each kind of check and each combination of times, a failing service stays until its deregistration time is
+        nearly over, and is gone one interval or TTL later.
+        """
         for (interval, ttl, after), event in TABLE:
             names = self.define(interval, ttl, after, event)
             self.advance(after - 50)
@@ -108,7 +111,10 @@ class EarlyRunTests(TimesTestCase):
     HOURLY = service("web", tcp="web:1", interval="1h", success_before_passing=3)
 
     def test_slowStart(self):
-        """A failed early run is shown, but does not count towards deregistration."""
+        """
+        If an hourly check fails in its extra run right after it is defined, its output is shown, but neither its
+        service nor an alias of it is deregistered before the check passes.
+        """
         for define in (self.start, self.reload, self.register):
             self.start()
             self.status = CRITICAL
@@ -120,7 +126,7 @@ class EarlyRunTests(TimesTestCase):
             self.assertEqual([check.status for check in self.own.checks().values()], [PASSING, PASSING])
 
     def test_successesAfterFailure(self):
-        """C{success_before_passing} applies after a failed early run."""
+        """With C{success_before_passing} of 3, a check whose early run failed is still critical after two successes."""
         self.register([self.HOURLY])
         self.advance(15)
         self.status = PASSING
@@ -128,20 +134,25 @@ class EarlyRunTests(TimesTestCase):
         self.assertEqual((len(self.runs), self.own.checks()["web"].status), (3, CRITICAL))
 
     def test_spread(self):
-        """New checks of the node run early, and then at times all over the interval."""
+        """
+        Sixty new hourly checks all run within 15 seconds, and their next runs are spread over all parts of the hour.
+        """
         self.own.loader.reload((), [{"name": f"c{n}", "tcp": "web:1", "interval": "1h"} for n in range(60)])
         self.advance(3600)
         self.assertLess(self.runs[59], 15)
         self.assertEqual({time // 600 for time in self.runs[60:]}, set(range(6)))
 
     def test_initiallyPassing(self):
-        """A check that hides nothing does not run early."""
+        """An hourly check with the initial status C{passing} gets no extra run in its first 15 seconds."""
         self.register([service("web", tcp="web:1", interval="1h", status=PASSING)])
         self.advance(15)
         self.assertEqual(self.runs, [])
 
     def test_changedByReload(self):
-        """The failed early run of a changed check does not clear the time to deregistration."""
+        """
+        A failing service is still deregistered on time if a reload changes its check and the new check's early run
+        fails too.
+        """
         self.reload([service("web", tcp="web:1", interval="5s")])
         self.advance(40)
         self.reload([self.HOURLY])
@@ -151,7 +162,10 @@ class EarlyRunTests(TimesTestCase):
 
 class RegisteredAgainTests(TimesTestCase):
     def test_cleared(self):
-        """The time to deregistration waits for the next failure, also at an alias."""
+        """
+        Registering a critical service again stops its countdown to deregistration, and that of an alias of it, while no
+        new failure is reported.
+        """
         web = service("web", ttl="1h")
         self.register([web, service("alias", alias_service="web")])
         self.own.update_check("web", CRITICAL, "")
@@ -160,7 +174,9 @@ class RegisteredAgainTests(TimesTestCase):
         self.assertEqual(set(self.own.services()), {"web", "alias"})
 
     def test_earlyRunIsNotPostponed(self):
-        """Registrations do not postpone the early run, even if each changes the check."""
+        """
+        A daily check runs once within 15 seconds of its first registration, although it is changed every three seconds.
+        """
         for port in range(1, 6):
             self.register([service("web", tcp=f"web:{port}", interval="24h")])
             self.advance(3)
@@ -176,7 +192,9 @@ class RegisteredAgainTests(TimesTestCase):
         self.assertEqual(self.own.checks()["web"].output, "ran")
 
     def test_deadAlias(self):
-        """The alias of a missing service is removed, although its result never changes."""
+        """
+        A service whose check is an alias of a missing service is deregistered on time, even if it was registered twice.
+        """
         self.register([service("alias", alias_service="web")] * 2)
         self.advance(95)
         self.assertEqual(self.own.services(), {})
@@ -184,7 +202,10 @@ class RegisteredAgainTests(TimesTestCase):
 
 class MaintenanceTests(SynchronousTestCase):
     def test_countsAsFailure(self):
-        """For an alias, maintenance is a failure at once. A check that waits for its first result is none."""
+        """
+        L{LocalState.has_failed} is true for a new maintenance check, but false for a critical HTTP check that has no
+        result yet.
+        """
         local = LocalState(0.0, False, Random(1))
         for kind in ("maintenance", "http"):
             local.add_check(HealthCheck(check_id=kind, type=kind, status=CRITICAL))

@@ -14,7 +14,10 @@ class EntriesTests(SynchronousTestCase):
     """L{LocalEntries}."""
 
     def test_likeSearch(self) -> None:
-        """After random changes, the indexes find what a search finds. Nothing remains of deleted entries."""
+        """
+        After random additions and removals, the lookups by ID in any letter case and by owner return what a full scan
+        finds. Clearing the entries empties both indexes.
+        """
         rng = Random(1)
         entries: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         for _ in range(300):
