@@ -116,7 +116,9 @@ class HTTPSTests(ProcessTestCase):
         return link
 
     def test_http2(self) -> None:
-        """HTTP/2 is offered, except to a client with too many connections, which must be able to read its refusal."""
+        """
+        HTTPS negotiates HTTP/2, except on a connection beyond the client's limit, which gets HTTP/1.1 and status 429.
+        """
         self.serve({"http_max_conns_per_client": 1})
         first, second = self.choose(), self.choose()
         first.sendall(PREFACE)
@@ -132,7 +134,7 @@ class HTTPSTests(ProcessTestCase):
         self.assertEqual((probe.selected_alpn_protocol(), probe.recv(12)), ("h2", b"HTTP/1.1 200"))
 
     def test_withoutHTTP2(self) -> None:
-        """A setting switches HTTP/2 off."""
+        """With C{disable_http2}, a client that offers both versions of HTTP gets HTTP/1.1."""
         self.serve(http={"disable_http2": True})
         self.assertEqual(self.choose().selected_alpn_protocol(), "http/1.1")
 

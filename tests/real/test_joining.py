@@ -26,7 +26,7 @@ class RetryJoinTests(ProcessTestCase):
         self.assertNotIn("Traceback", process.output)
 
     def test_systemd(self) -> None:
-        """An agent that has to join others is ready after it has joined: here, once a program returns an address."""
+        """An agent with C{retry_join} tells systemd that it is ready only after it has joined another agent."""
         path, addresses = str(self.directory / "notify.sock"), self.directory / "addresses"
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as link:
             link.bind(path)

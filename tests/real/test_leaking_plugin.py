@@ -66,12 +66,17 @@ class LeakTests(ProcessTestCase):
         return until(read, lambda: "the checks do not run")
 
     def test_bounded(self):
-        """The cycles do not add up."""
+        """
+        Periodic full collections free the reference cycles that a plugin's checks leave: in 200 runs, fewer than 100
+        exist at once.
+        """
         self.start(0.5)
         self.assertLess(self.most_cycles(200), 100)
 
     def test_debugCommand(self):
-        """The command of the manual names their type."""
+        """
+        The C{debug} command from the troubleshooting page writes a report that names the class of the leaked objects.
+        """
         self.start(3600)
         self.most_cycles(20)
         (words,) = re.findall(r"\$ txconsul (debug -collect.*)", (ROOT / "docs/troubleshooting.md").read_text())

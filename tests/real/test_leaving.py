@@ -11,7 +11,10 @@ class LeavingTests(ProcessTestCase):
     """One server that leaves."""
 
     def test_overHTTP(self) -> None:
-        """Asked over HTTP, it leaves, answers, and ends with status 0; it does not look for its pool afterwards."""
+        """
+        C{PUT /v1/agent/leave} gets status 200. The agent leaves the gossip pool, records that in its snapshot, ends
+        with status 0, and can be started again.
+        """
         process = self.started(performance={"leave_drain_time": "0s"})
         answer = self.ask("PUT", "/v1/agent/leave")
         self.assertEqual((answer.status, answer.body), (200, b""))
@@ -43,7 +46,10 @@ class LeavingTests(ProcessTestCase):
         self.assertNotIn("Traceback", process.output)
 
     def test_asked(self) -> None:
-        """The members and statistics of the gossip pools, and the reasons of refused requests."""
+        """
+        A single server lists itself in its members, statistics and coordinates. Joining or force-leaving itself
+        succeeds, while an unreachable address or an unknown node gives status 500 with the reason.
+        """
         self.started()
         (member,) = self.ask("GET", "/v1/agent/members").json()
         self.assertEqual((member["Name"], member["Port"], member["Status"]), ("one", 8301, 1))

@@ -35,7 +35,10 @@ class LockTests(ProcessTestCase):
         self.assertEqual(self.ask("GET", "/v1/session/list").json(), [])
 
     def test_one(self) -> None:
-        """A second one waits until the first one is done."""
+        """
+        While one C{lock} command holds the lock, another with a timeout fails, and one without runs its program after
+        the first has ended. No key or session is left.
+        """
         first = self.lock("jobs", f"echo BEGIN $CONSUL_LOCK_HELD; {UNTIL_GO}; echo END")
         first.wait_for("BEGIN true")
         impatient = self.lock("-timeout=100ms", "jobs", "echo NEVER")
@@ -50,7 +53,7 @@ class LockTests(ProcessTestCase):
         self.gone()
 
     def test_several(self) -> None:
-        """With a limit of two, a third one waits."""
+        """While two C{lock -n=2} commands run, a third times out. Another one succeeds once the holders end."""
         script = f"echo BEGIN; {UNTIL_GO}"
         for _ in range(2):
             self.lock("-n=2", "jobs", script).wait_for("BEGIN")
@@ -61,7 +64,10 @@ class LockTests(ProcessTestCase):
         self.assertEqual(last.wait(), 0, last.output)
 
     def test_programs(self) -> None:
-        """The program's exit status is printed. With C{-child-exit-code} it sets the command's own."""
+        """
+        C{lock} reports how its program ended. A failing program gives exit status 2 with C{-child-exit-code}, and 0
+        without it.
+        """
         for words, status, text in (
             (("jobs", "exit 3"), 0, "Error running handler: exit status 3"),
             (("-child-exit-code", "jobs", "exit 3"), 2, "Error running handler: exit status 3"),
@@ -89,7 +95,10 @@ class LockTests(ProcessTestCase):
         self.gone()
 
     def test_hangingAgent(self) -> None:
-        """Without a response to its renewals, the command ends the program, and then itself."""
+        """
+        If the agent stops answering session renewals, C{lock} sends its program SIGTERM and ends with status 1, both
+        for a lock and for a semaphore.
+        """
         child = f"trap 'echo TOLD; exit' TERM; echo BEGIN; {FOR_EVER}"
         processes = [self.lock(f"-n={n}", f"jobs{n}", child) for n in (1, 2)]
         for process in processes:
@@ -102,7 +111,7 @@ class LockTests(ProcessTestCase):
             self.assertIn("was not renewed in time", process.output)
 
     def test_signals(self) -> None:
-        """A signal ends the program, and the lock is released. For C{-child-exit-code}, that is no success."""
+        """At SIGTERM, C{lock -child-exit-code} terminates its program, releases the lock, and ends with status 2."""
         process = self.lock("-child-exit-code", "jobs", f"trap 'echo TOLD; exit' TERM; echo BEGIN; {FOR_EVER}")
         process.wait_for("BEGIN")
         process.signal(signal.SIGTERM)
@@ -139,7 +148,10 @@ class LockTests(ProcessTestCase):
         return False
 
     def test_waiting(self) -> None:
-        """A signal ends also a command that waits for the lock."""
+        """
+        A C{lock} command that is still waiting for the lock ends with status 1 at SIGTERM, and leaves no session
+        behind.
+        """
         holder = self.lock("jobs", f"echo BEGIN; {UNTIL_GO}")
         holder.wait_for("BEGIN")
         waiting = self.lock("jobs", "true")

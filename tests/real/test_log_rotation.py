@@ -13,7 +13,10 @@ class RotationTests(ProcessTestCase):
     """An agent with a log file and an audit file."""
 
     def test_hangUp(self) -> None:
-        """After SIGHUP, moved files are replaced, even if the configuration cannot be used."""
+        """
+        After SIGHUP, the agent writes new log and audit files in place of the renamed ones, even if its configuration
+        cannot be reloaded.
+        """
         log, audit = self.directory / "agent.log", self.directory / "audit.json"
         host, port = self.own_address()
         file = self.configuration(

@@ -11,7 +11,10 @@ class MetricsTests(ProcessTestCase):
     """C{/v1/agent/metrics}."""
 
     def test_described(self) -> None:
-        """Prometheus' own reader understands all of it, and every metric is described in words."""
+        """
+        The Prometheus parser reads the agent's metrics, each of which has a description and a type. The values reflect
+        a write, health queries and the leadership.
+        """
         process = self.started(telemetry={"prometheus_retention_time": "1h", "enable_host_metrics": True})
         self.put("a", "1")
         for path in ("/v1/health/service/consul", "/v1/catalog/service/no", "/v1/health/service/consul?cached"):

@@ -111,14 +111,20 @@ class OwnTests(MigrationTestCase):
     """Without Consul."""
 
     def test_mixedServers(self) -> None:
-        """One server is replaced, since the others would take the same steps."""
+        """
+        Nodes, services, keys, tokens and gossip keys survive when one of three servers and the client agent are
+        replaced by the documented steps.
+        """
         self.start_cluster(TXCONSUL, 3)
         self.replace_servers(TXCONSUL, 1)
         self.replace_client(TXCONSUL)
         self.assertIntact()
 
     def test_snapshot(self) -> None:
-        """The new server takes over the node of the old one."""
+        """
+        Nodes, services, keys, tokens and gossip keys survive when a single server is replaced by a new one that
+        restores its snapshot.
+        """
         self.start_cluster(TXCONSUL, 1)
         self.move_by_snapshot(TXCONSUL)
         self.assertIntact()
@@ -148,7 +154,10 @@ class ConsulTests(MigrationTestCase):
         self.comes(lambda: [row["ServicePort"] for row in self.client.request("GET", "catalog/service/shop")], [8080])
 
     def test_mixedServers(self) -> None:
-        """All agents are replaced, in both directions."""
+        """
+        A cluster keeps its data when all agents are replaced one by one, from Consul to txconsul and back. Only key
+        TTLs and named ports are lost on the way back.
+        """
         self.start_cluster(self.consul, 3)
         for program in (TXCONSUL, self.consul):
             self.replace_servers(program, 3)
@@ -159,7 +168,10 @@ class ConsulTests(MigrationTestCase):
         self.assertDocumentedLosses()
 
     def test_snapshot(self) -> None:
-        """Each program restores the other's snapshot."""
+        """
+        A cluster keeps its data when it moves by snapshot from Consul to txconsul and back. Only key TTLs and named
+        ports are lost on the way back.
+        """
         self.start_cluster(self.consul, 1)
         self.move_by_snapshot(TXCONSUL)
         self.assertIntact()

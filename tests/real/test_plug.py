@@ -25,8 +25,8 @@ class PlugTests(ProcessTestCase):
 
     def test_killedAgainAndAgain(self) -> None:
         """
-        After each SIGKILL, every acknowledged write, lock, session and transaction is found; of each connection's
-        writes a beginning survived, none out of order; no index ever falls.
+        After each SIGKILL under load, the restarted agent has every acknowledged write, lock, session and transaction.
+        Each connection's writes survive in order without gaps, and no index decreases.
         """
         rng = Random(f"plug {SEED_BASE}")
         writers = [Writer(f"w{number}", rng) for number in range(WRITERS)]

@@ -40,8 +40,8 @@ class PreloadedTests(ProcessTestCase):
 
     def test_forked(self) -> None:
         """
-        Two commands share the background process. Signals, the exit status and the output are those of the agent, which
-        ends with its command.
+        With C{TXCONSUL_KEEP_LOADED}, two commands get separate agents forked from one background process. Each agent
+        has its command's umask and output, and ends with its command; the background process ends after the last agent.
         """
         first, agent = self.start()
         background = parent(parent(agent))
@@ -76,7 +76,10 @@ class PreloadedTests(ProcessTestCase):
         self.wait_until_it_serves(self.run_program(*program, env={VARIABLE: "1"}, umask=0o27))
 
     def test_invalid(self) -> None:
-        """A wrong value is refused by its name."""
+        """
+        A value of C{TXCONSUL_KEEP_LOADED} that is not a number ends the command with status 1 and a message that names
+        the variable.
+        """
         process = self.run_agent("-dev", env={VARIABLE: "1m"}, umask=0o27)
         self.assertEqual(process.wait(), 1)
         self.assertEqual(process.output, f"==> {VARIABLE} must be a number of seconds, not '1m'")

@@ -41,11 +41,17 @@ class PrivateNamesTests(ProcessTestCase):
         return [line.rpartition("missing=")[2] for line in process.lines if WARNING in line or NEWER in line]
 
     def test_present(self):
-        """The installed releases are known, and have all names. If this fails, agents have become slower."""
+        """
+        With the installed Twisted and pyOpenSSL, the agent logs no warning about missing private names or unknown
+        releases. If this fails, agents have become slower.
+        """
         self.assertEqual(self.serve("_unused"), [])
 
     def test_attributes(self):
-        """The warnings name what the reactor and the connections lack."""
+        """
+        If private attributes of the reactor and of TLS connections are missing, the agent still serves HTTPS, and its
+        warnings list them.
+        """
         reactor = "_poller _selectables _doReadOrWrite _justStopped threadCallQueue"
         connection = "_ssl _into_ssl _from_ssl _raise_ssl_error"
         found = self.serve(f"{reactor} {connection} _stopped _sddaemon")
@@ -53,12 +59,18 @@ class PrivateNamesTests(ProcessTestCase):
         self.assertEqual(found[:-1], [reactor.replace(" ", ",") if sys.platform == "linux" else "_doReadOrWrite"])
 
     def test_newerReleases(self):
-        """Names of releases that were not tested are not used, although they are there."""
+        """
+        With releases of Twisted and pyOpenSSL that are newer than it knows, the agent still serves HTTPS, and warns
+        about each library.
+        """
         found = self.serve("_unused", "import twisted, OpenSSL; twisted.__version__ = OpenSSL.__version__ = '99.1.0'\n")
         self.assertEqual([line.partition(" 99.1.0")[0].split()[-1] for line in found], ["Twisted", "pyOpenSSL"])
 
     def test_modules(self):
-        """Names that are imported: pyOpenSSL's binding, and a class of the reactor for systems without epoll."""
+        """
+        If pyOpenSSL's C{ffi} and Twisted's C{_PollLikeMixin} cannot be imported, the agent still serves HTTPS, and its
+        warnings name both.
+        """
         before = "import txconsul.system as system, OpenSSL._util as binding\n"
         before += "system.IS_LINUX = False; del binding.ffi\n"
         self.assertEqual(self.serve("_PollLikeMixin", before), ["_PollLikeMixin", "ffi"])

@@ -105,7 +105,9 @@ class SignalTests(ProcessTestCase):
         self.assertEqual(process.wait(), 0, process.output)
 
     def test_moreSignalsChangeNothing(self) -> None:
-        """Signals while it stops are not taken for another wish."""
+        """
+        An agent that gets more SIGTERM and SIGINT signals while it stops still ends with status 0 and no traceback.
+        """
         process = self.started()
         self.blocked()
         for number in (signal.SIGTERM, signal.SIGTERM, signal.SIGINT):
@@ -114,7 +116,7 @@ class SignalTests(ProcessTestCase):
         self.assertNotIn("Traceback", process.output)
 
     def test_hangUp(self) -> None:
-        """SIGHUP has the configuration read again, and nothing else happens."""
+        """At SIGHUP, the agent reloads its configuration and goes on accepting writes."""
         process = self.started()
         process.signal(signal.SIGHUP)
         process.wait_for("The configuration was read again")
@@ -160,7 +162,7 @@ class SupervisorTests(ProcessTestCase):
             self.assertEqual(link.recv(1000), b"STOPPING=1")
 
     def test_abstractNotifySocket(self) -> None:
-        """The socket may be an abstract one."""
+        """The agent also sends C{READY=1} if C{NOTIFY_SOCKET} names an abstract Unix socket, which starts with C{@}."""
         name = f"txconsul-test-{os.getpid()}"
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as link:
             link.settimeout(DEADLINE_SECONDS)
@@ -177,7 +179,7 @@ class SupervisorTests(ProcessTestCase):
         self.assertFalse(path.exists())
 
     def test_openFiles(self) -> None:
-        """The limit of open files is raised to what is allowed."""
+        """At its start, the agent raises its soft limit of open files to the hard limit."""
         import resource
 
         _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -254,7 +256,7 @@ class LogTests(ProcessTestCase):
     """Logs on standard output and in files."""
 
     def test_text(self) -> None:
-        """Lines have time, level and part, in Consul's form."""
+        """Each line of the text log has a UTC timestamp, a level in brackets and a module name before its message."""
         process = self.started()
         self.stopped(process)
         form = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z \[(DEBUG|INFO|WARN|ERROR)\] {1,2}[a-z.]+: .")
@@ -262,7 +264,10 @@ class LogTests(ProcessTestCase):
             self.assertRegex(line, form)
 
     def test_json(self) -> None:
-        """Each line is one JSON object with hclog's names."""
+        """
+        With C{log_json}, each log line is a JSON object with the keys C{@level}, C{@message}, C{@module} and
+        C{@timestamp}.
+        """
         process = self.started(log_json=True)
         self.stopped(process)
         events = [json.loads(line) for line in process.lines]
@@ -326,7 +331,10 @@ class ClockTests(ProcessTestCase):
         self.assertGreater(time.monotonic() - began, 0.9)
 
     def test_theWallClockIsSetBack(self) -> None:
-        """The step is real: dates that the agent shows fall by an hour."""
+        """
+        The agent's C{Date} header goes back by about an hour when the test sets the clock back, which shows that the
+        set-up of these tests works.
+        """
         from email.utils import parsedate_to_datetime
 
         before = parsedate_to_datetime(self.date())
@@ -338,7 +346,7 @@ class ClockTests(ProcessTestCase):
         self.put("a", b"1")
 
     def test_sessions(self) -> None:
-        """A session's time to live passes all the same, and its lock is released."""
+        """A session still expires after its TTL, and its lock is released, when the wall clock is set back an hour."""
 
         def acquire() -> str:
             """Return the session with the lock; none if it has expired before the second request."""

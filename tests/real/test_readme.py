@@ -168,7 +168,10 @@ class ShellTests(SynchronousTestCase):
             self.check("kill $!; wait $!")
 
     def test_walkThrough(self) -> None:
-        """The three sections work while the first server runs, and the shell reaches that server again afterwards."""
+        """
+        The three sections of the walk-through run as shown while README's first server is running, and the shell
+        reaches that server again afterwards.
+        """
         self.start_first_server()
         self.follow("Join two datacenters over TLS", _WALK_THROUGH)
         self.assertProtected("tls")

@@ -12,7 +12,10 @@ class RecoveryTests(ProcessTestCase):
     """C{txconsul operator raft recover}, and the start after it."""
 
     def test_alone(self) -> None:
-        """The server leads with its data, at its new address; what is wrong in the file stops it before that."""
+        """
+        After C{recover -alone}, the server starts as the only member, keeps its data, and deletes C{peers.json}. A
+        C{peers.json} without voters stops the start with an error instead.
+        """
         process = self.started()
         self.put("a", "1")
         self.stopped(process)
@@ -37,7 +40,10 @@ class RecoveryTests(ProcessTestCase):
         self.stopped(process)
 
     def test_newID(self) -> None:
-        """A rebuilt server that got the old one's Raft data, and its own ID by C{peers.json}, takes over the node."""
+        """
+        A server that starts on old Raft data with a new node ID, given in C{peers.json}, registers its services in the
+        catalog under that new ID.
+        """
         process = self.started()
         self.comes(lambda: len(self.ask("GET", "/v1/health/service/consul?passing").json()), 1)
         self.stopped(process)

@@ -27,7 +27,7 @@ class ReloadTests(ProcessTestCase):
         return {one["Name"] for one in self.ask("GET", "/v1/agent/metrics").json()["Samples"]}
 
     def test_dns(self) -> None:
-        """TTLs of names change, and no kept answer survives; the domain stays."""
+        """A reload changes the TTL in DNS answers at once, while a changed C{domain} is ignored."""
         host, port = self.own_address()
         places = {"addresses": {"http": f"unix://{self.socket_path}", "dns": host}, "ports": {"dns": port}}
         process = self.started(**places)
@@ -74,7 +74,7 @@ class ReloadTests(ProcessTestCase):
         self.assertNotIn("[DEBUG]", process.output)
 
     def test_certificate(self) -> None:
-        """An HTTPS listener shows the certificate that its file holds now."""
+        """After a reload, the HTTPS listener presents the new certificate from its file."""
         paths = {name: str(self.directory / f"{name}.pem") for name in ("cert", "key", "ca")}
         host, port = self.own_address()
         given = {
@@ -139,7 +139,10 @@ class WatchingTests(ProcessTestCase):
         self.assertEqual(process.wait(), 0, process.output)
 
     def test_leaving(self) -> None:
-        """A client that disconnects, or never reads, does not affect others."""
+        """
+        Clients of the log stream that disconnect or never read do not keep the agent from answering requests or
+        stopping cleanly.
+        """
         process: Process = self.started()
         links = [self.watch("/v1/agent/monitor?loglevel=debug") for _ in range(3)]
         links.pop().close()

@@ -99,7 +99,10 @@ class RunnerTests(ProcessTestCase):
             self.assertEqual({path.stat().st_uid for path in (self.data, *self.data.rglob("*"))}, {USER})
 
     def test_laterServiceFails(self) -> None:
-        """The command of a daemon does not wait for an agent whose reactor will never run."""
+        """
+        If a service after the embedded agent fails to start, the C{twistd} command ends with status 1 instead of
+        waiting for the agent.
+        """
         with (self.directory / "embedded.tac").open("a") as file:
             file.write("from twisted.application.service import Service\n")
             file.write("later = Service(); later.startService = lambda: 1 / 0; later.setServiceParent(application)\n")

@@ -35,7 +35,8 @@ class SignalTests(ProcessTestCase):
 
     def test_harmless(self):
         """
-        Signals that do not stop the agent take effect during the start and afterwards, and do not disturb the stop.
+        SIGHUP reloads the configuration and SIGUSR1 prints the metrics, both during the start and later. Neither these
+        nor SIGPIPE stop the agent or disturb its stop at SIGTERM.
         """
         for program in PROGRAMS:
             process = self.run_after(AT_START.format([*map(int, HARMLESS)]), program)
@@ -49,7 +50,9 @@ class SignalTests(ProcessTestCase):
             self.assertNotIn("Traceback", process.output)
 
     def test_stopDuringStart(self):
-        """The process ends before it has written anything."""
+        """
+        SIGTERM or SIGINT while the configuration is being read ends the process before it creates its Raft directory.
+        """
         for program in PROGRAMS:
             for number in (signal.SIGTERM, signal.SIGINT):
                 self.run_after(AT_START.format([int(number)]), program).wait()
@@ -65,7 +68,7 @@ class SignalTests(ProcessTestCase):
         self.assertTrue((self.directory / "own.log.1").exists())
 
     def test_hangingThread(self):
-        """A thread that never ends does not keep the process."""
+        """An agent with a thread that never ends still exits after SIGTERM, with status 1."""
         code = "import threading, txconsul.process.own_process; txconsul.process.own_process.EXIT_SECONDS = 2\n"
         code += "threading.Thread(target=threading.Event().wait).start()\n"
         for program in PROGRAMS[:2]:

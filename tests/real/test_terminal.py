@@ -84,7 +84,10 @@ class TerminalTests(ProcessTestCase):
         shell.wait_for(ENDED)
 
     def test_alone(self) -> None:
-        """Outside of pipelines and scripts, the job gets the terminal without using it."""
+        """
+        A job that runs outside a pipeline or script becomes the terminal's foreground process group, even if it never
+        uses the terminal.
+        """
         for shell in self.shells("RUN", WORK):
             shell.wait_for("working")
             self.comes(shell.foreground_group, self.job_group())
@@ -102,12 +105,18 @@ class TerminalTests(ProcessTestCase):
             self.enter_password(shell, 2)
 
     def test_passwordIndirectly(self) -> None:
-        """A prompt works where the shell ignores SIGTTIN, and below a second command, which that does not stop."""
+        """
+        A job under C{lock} can ask for a password inside a command substitution, and when C{lock} itself is run by
+        C{watch} in a pipeline.
+        """
         for line in ("x=$(RUN)", f"{WATCH} RUN | cat"):
             self.enter_password(self.shell(LOCK, line, ASK))
 
     def test_passwordAndPager(self) -> None:
-        """The terminal goes to the job, to the pager, and to the job again."""
+        """
+        In a pipeline, the job can read a password from the terminal, then the pager a key, and then the job another
+        password.
+        """
         for shell in self.shells("RUN | sh pager", f"{ASK}; {OUTPUT}; {ASK}"):
             self.enter_password(shell)
             self.turn_page(shell)
@@ -158,7 +167,7 @@ class TerminalTests(ProcessTestCase):
         shell.wait_for(ENDED)
 
     def test_lostDuringCleanup(self) -> None:
-        """The loss of the lock ends the time for the cleanup."""
+        """A job that is cleaning up after Ctrl-C gets SIGTERM as soon as its lock is lost."""
         job = f"trap 'exit 7' TERM; trap 'echo cleaning >&2; read _ <go' INT; {WORK}"
         shell = self.shell(ENDLESS_LOCK, "bash script", job, script="RUN; true")
         self.press(shell, CTRL_C)

@@ -43,7 +43,9 @@ class TwistTests(ProcessTestCase):
         self.assertEqual(len(self.ask("GET", "/v1/kv/?keys").json()), 3)
 
     def test_cleanStop(self) -> None:
-        """A termination signal or an interrupt stops it with status 0, a hang-up does not stop it."""
+        """
+        An agent under C{twist} reloads at SIGHUP. At SIGTERM or SIGINT it stops with status 0 and removes its socket.
+        """
         for stop in (signal.SIGTERM, signal.SIGINT):
             process = self.twist("--server", self.listening())
             self.wait_until_it_serves(process)
@@ -88,7 +90,7 @@ class TwistTests(ProcessTestCase):
         process.wait_for("-log-json have no effect on the observer of twistd's option --logger")
 
     def test_unwritablePluginCache(self) -> None:
-        """The log does not mention it."""
+        """If Twisted cannot write its plugin cache, the agent starts, and its log has no message about the cache."""
         (self.directory / "twisted/plugins/dropin.cache").mkdir(parents=True)  # not even root can replace this
         (self.directory / "twisted/plugins/empty.py").touch()
         process = self.run_program(*TWISTD, "-n", "txconsul", "--dev", self.listening())
@@ -114,7 +116,10 @@ class TwistTests(ProcessTestCase):
         self.assertIn("agent: Stopped", (self.directory / "twistd.log").read_text())
 
     def test_badConfiguration(self) -> None:
-        """A configuration that cannot be used ends it with status 1, unknown flags with 64; both with a message."""
+        """
+        C{twist txconsul} ends with status 64 for an unknown flag and with status 1 for an invalid configuration, each
+        time with a short message that names the cause.
+        """
         path = self.directory / "bad.json"
         path.write_text(json.dumps({"server": True, "ports": {"htttp": 1}}))
         for arguments, status, words in (
@@ -164,7 +169,7 @@ class TwistTests(ProcessTestCase):
         self.assertFalse((self.directory / "txconsul-data").exists())
 
     def test_damagedData(self) -> None:
-        """Damaged data ends it with status 1, and names the file."""
+        """With a truncated vote file, C{twist txconsul} ends with status 1 and names the file."""
         process = self.twist("--server", self.listening())
         self.wait_until_it_serves(process)
         process.kill()
@@ -176,7 +181,7 @@ class TwistTests(ProcessTestCase):
         self.assertNotIn("Traceback", process.output)
 
     def test_otherReactors(self) -> None:
-        """Which reactor runs is the user's choice."""
+        """The agent serves writes and reads under each of the reactors epoll, poll, select and asyncio."""
         for reactor in ("epoll", "poll", "select", "asyncio"):
             process = self.run_program(
                 *TWIST, "--log-format=text", f"--reactor={reactor}", "txconsul", "--server", self.listening()

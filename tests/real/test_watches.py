@@ -44,7 +44,10 @@ class AgentWatchTests(ProcessTestCase):
         self.stopped(process)
 
     def test_reload(self) -> None:
-        """A reload adds new watches, and does not restart the others."""
+        """
+        A reload starts a new watch without running the handler of an unchanged one again. A reload with an invalid
+        watch is refused, and the earlier watches go on.
+        """
         process = self.started(watches=self.watches("a"), log_level="debug")
         process.wait_for("output=null")
         self.configuration(watches=self.watches("a", "b"), log_level="debug")
@@ -59,7 +62,7 @@ class AgentWatchTests(ProcessTestCase):
         self.stopped(process)
 
     def test_mistake(self) -> None:
-        """A watch that cannot be keeps the agent from starting."""
+        """A watch without a handler in the configuration ends the agent's start with status 1 and an error message."""
         process = self.run_agent("-config-file", self.configuration(watches=[{"type": "nodes"}]))
         self.assertEqual(process.wait(), 1)
         self.assertIn("==> Must define a watch handler", process.output)
@@ -87,7 +90,7 @@ class CommandTests(ProcessTestCase):
             self.assertNotIn("Traceback", process.output)
 
     def test_signalGoesOn(self) -> None:
-        """A program that runs gets the signal, too."""
+        """C{watch} passes SIGTERM on to a handler that is running, and ends with status 0."""
         self.started()
         process = self.watch(
             "-type=nodes", "trap 'echo GOT IT; exit' TERM; echo READY; while kill -0 $PPID; do sleep 0.1; done"

@@ -77,7 +77,9 @@ class AgentTests(ProcessTestCase):
         self.stopped(process)
 
     def test_manyConnections(self) -> None:
-        """Neither the limit of 256 files nor that of select(2) applies, also under C{twist}."""
+        """
+        An agent under C{twist} serves 1,100 open connections, more than a limit of 256 files or select(2) would allow.
+        """
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         if hard < 4096:
             self.skipTest("too few files may be open")

@@ -36,7 +36,7 @@ class BindingRuleTests(SynchronousTestCase):
             self.assertEqual(warnings_of(selector, bind_name="user-${value.email}"), [], selector)
 
     def test_bindName(self):
-        """A claim in the name counts too, since its mapping can be removed later."""
+        """A binding rule also gets a warning if its bind name uses a claim that has no mapping."""
         (warning,) = warnings_of("", config=None, bind_name="user-${value.email}")
         self.assertIn('"value.email"', warning)
 
@@ -51,7 +51,10 @@ class BindingRuleTests(SynchronousTestCase):
 
 class AssertionTests(SynchronousTestCase):
     def test_variables(self):
-        """Variables neither hide an unmapped claim nor count as one."""
+        """
+        Among claim assertions with C{${node}} variables, only the one with a misspelled claim gets a warning. A
+        variable used as a claim's name gets none.
+        """
         assertions = ['value.name == "${node}"', "value.nmae != ${node}", 'value["${node}"] == a']
         (warning,) = claim_assertion_warnings(assertions, {"sub": "name"}, {})
         self.assertIn('claim_assertions[1]: no claim is mapped to "value.nmae"', warning)

@@ -27,7 +27,10 @@ class Process(Record, frozen=True):
 
 class CopierTests(SynchronousTestCase):
     def test_places(self):
-        """A field goes to the one with its name, with or without the prefix, unless that one is given."""
+        """
+        L{copier} copies each field to the target's field of the same name, with or without the source's prefix. Fields
+        named in C{given} come from keyword arguments, and those in C{without} are skipped.
+        """
         join = copier(Process, FieldsOf(Host, "host_"), FieldsOf(Program), given="port")
         process = join(Host("a", "east"), Program("web", 80), port=443)
         self.assertEqual(process, Process("a", "web", 443, "east"))
@@ -35,7 +38,10 @@ class CopierTests(SynchronousTestCase):
         self.assertEqual(copier(Process, FieldsOf(Program))(Program("web", 80)), Process(name="web", port=80))
 
     def test_refused(self):
-        """A field without a place of its own is refused when the function is made, and so is an unknown field."""
+        """
+        L{copier} raises C{TypeError} if a source field has no field in the target, if two sources would fill one field,
+        or if C{without} names an unknown field.
+        """
         for target, sources, message in [
             (Program, [FieldsOf(Host)], "Host.zone has no place in Program"),
             (Process, [FieldsOf(Host), FieldsOf(Program)], "Program.name has no place in Process"),

@@ -47,7 +47,7 @@ class OperatorTests(Refusals):
         self.assertEqual((says(expression, FULL), says(expression, EMPTY)), (full, empty), expression)
 
     def test_texts(self) -> None:
-        """Strings: equality, substrings and patterns."""
+        """A filter can test a string field for equality, for a substring, and against a regular expression."""
         self.both("Name == web", True, False)
         self.both('Name != "web"', False, True)
         self.both("Name contains eb", True, False)
@@ -59,7 +59,10 @@ class OperatorTests(Refusals):
         self.both('Key == "a/b" and Key matches "^a" and "/" in Key', True, False)
 
     def test_numbers(self) -> None:
-        """Numbers: equality, in any base."""
+        """
+        A filter can compare a number field with a value in decimal, hexadecimal, octal, binary or floating-point
+        notation.
+        """
         self.both("Port == 80", True, False)
         self.both('Port == "0x50"', True, False)
         self.both('Port == "0120"', True, False)
@@ -70,14 +73,16 @@ class OperatorTests(Refusals):
         self.both('Share != "5e-1"', False, True)
 
     def test_truthValues(self) -> None:
-        """Booleans in Go's notations."""
+        """A filter accepts C{true}, C{T}, C{TRUE} and C{1} as true, and C{false}, C{F} and C{0} as false."""
         for word in ("true", "T", '"1"', "TRUE", "1"):
             self.both(f"On == {word}", True, False)
         for word in ("false", "F", '"0"'):
             self.both(f"On != {word}", True, False)
 
     def test_lists(self) -> None:
-        """Lists: membership and emptiness; a list of bytes has numbers."""
+        """
+        A filter can test whether a list contains a value or is empty. A bytes field is treated as a list of numbers.
+        """
         self.both("blue in Tags", True, False)
         self.both("Tags contains blue", True, False)
         self.both("Tags not contains blue", False, True)
@@ -88,7 +93,7 @@ class OperatorTests(Refusals):
         self.both("Raw is empty", False, True)
 
     def test_maps(self) -> None:
-        """Maps: membership of keys and emptiness, for any values."""
+        """A filter can test whether a map has a key or is empty, whatever the type of its values."""
         self.both("zone in Meta", True, False)
         self.both("Meta contains zone", True, False)
         self.both("zone not in Meta", False, True)
@@ -106,7 +111,10 @@ class OperatorTests(Refusals):
         self.both("Lists.X is empty", False, True)
 
     def test_absentKeys(self) -> None:
-        """A missing key is unequal to everything, contains nothing, is empty and matches."""
+        """
+        In a filter, a missing map key is unequal to every value, contains nothing, and is empty. Both C{matches} and
+        C{not matches} are true for it.
+        """
         for row in (FULL, EMPTY):
             for expression, expected in (
                 ("Meta.no == a", False),
@@ -173,7 +181,10 @@ class RefusalTests(Refusals):
     """Errors for a type of record."""
 
     def test_selectors(self) -> None:
-        """A field that is missing, hidden, or without a fixed type; the error has the selector up to this part."""
+        """
+        A selector for a field that is unknown, hidden or without a fixed type is refused. The error quotes the selector
+        up to its first invalid part.
+        """
         for selector, shown in (
             ("Nope", "Nope"),
             ("name", "name"),
@@ -188,7 +199,10 @@ class RefusalTests(Refusals):
             self.assertEqual(self.refusal(f"{selector} == 1"), f'Selector "{shown}" is not valid')
 
     def test_values(self) -> None:
-        """A value of a wrong type, or out of range."""
+        """
+        A filter is refused if a value cannot be parsed as its field's type or is out of range, and the error names the
+        value, the field and the reason.
+        """
         for field, word, function, why in (
             ("Port", "eighty", "ParseInt", "invalid syntax"),
             ("Port", '"08"', "ParseInt", "invalid syntax"),
@@ -209,7 +223,7 @@ class RefusalTests(Refusals):
         self.assertIn("ParseUint", self.refusal("300 in Raw"))
 
     def test_patterns(self) -> None:
-        """An invalid pattern."""
+        """A filter with an invalid regular expression is refused with the parser's error."""
         expected = 'Failed to compile regular expression "(": error parsing regexp: missing closing ): `(`'
         self.assertEqual(self.refusal('Name matches "("'), expected)
 
@@ -225,7 +239,10 @@ class RefusalTests(Refusals):
         self.assertIn("too large", self.refusal(" or ".join(['Name matches "a{900}"'] * 5)))
 
     def test_tooCostly(self) -> None:
-        """A pattern that needs too many states stops, and the next use starts with the full limit."""
+        """
+        A filter raises L{TooCostly} if its pattern needs too many states for the given rows, and can be used again
+        afterwards.
+        """
         costly = filter_for('Name matches "[ab]*a[ab]{900}c"', Row)
         rows = [Row(name="".join("ab"[n >> i & 1] for i in range(12)) * 200) for n in range(9)]
         self.assertRaises(TooCostly, costly.select, rows)
@@ -245,14 +262,20 @@ class FieldTests(SynchronousTestCase):
             self.assertLessEqual(names, set(record.__struct_fields__), record.__name__)
 
     def test_agent(self) -> None:
-        """An agent's services have the same fields as the catalog's, although they are other records."""
+        """
+        Filters on an agent's services cannot select C{ContentHash}, C{Datacenter}, C{Locality} or a proxy's or
+        upstream's C{Config}, but can select an upstream's C{Datacenter}.
+        """
         self.assertFalse(self.paths(AgentServiceResponse) & {"ContentHash", "Datacenter", "Locality"})
         self.assertNotIn("Config", self.paths(AgentProxy))
         self.assertFalse(self.paths(AgentUpstream) & {"Config", "CentrallyConfigured"})
         self.assertIn("Datacenter", self.paths(AgentUpstream))
 
     def test_catalog(self) -> None:
-        """The fields in Consul's documentation, with its names."""
+        """
+        Filters on catalog records can select fields by their API names, but not a check's C{Definition}, a service's
+        C{Locality}, its sidecar definition or a proxy's C{Config}.
+        """
         node = {"Address", "Datacenter", "ID", "Meta", "Node", "Partition", "PeerName", "TaggedAddresses"}
         self.assertEqual(self.paths(Node), node)
         self.assertEqual(self.paths(CheckServiceNode), {"Checks", "Node", "Service"})
@@ -268,7 +291,10 @@ class SelectionTests(SynchronousTestCase):
     """Filters for many records."""
 
     def test_select(self) -> None:
-        """The result keeps its order; for a map, its keys."""
+        """
+        C{select} returns the matching rows in their order, and C{select_values} returns the matching items of a map
+        with their keys.
+        """
         rows = [Row(port=n % 3) for n in range(9)]
         ones = filter_for("Port == 1", Row)
         self.assertEqual(ones.select(rows), [rows[1], rows[4], rows[7]])
@@ -361,7 +387,7 @@ class PropertyTests(SynchronousTestCase):
 
     @given(_TREES, st.lists(_ROWS, max_size=5))
     def test_meaning(self, tree: tuple[str, Any], rows: list[Row]) -> None:
-        """The result is the same as that of the simple evaluation."""
+        """A random filter expression selects the same rows as an equivalent Python function."""
         text, naive = tree
         self.assertEqual(filter_for(text, Row).select(rows), [row for row in rows if naive(row)], text)
 

@@ -40,7 +40,10 @@ class EstimateTests(SynchronousTestCase):
     """Estimates are compared with what Python allocates."""
 
     def test_decoded(self) -> None:
-        """Whatever the rows have, no estimate is much too low, and only that of long data is much higher."""
+        """
+        The estimated size of decoded rows is between 0.8 and 2.5 times the memory that Python allocates for them. For
+        long values the upper bound is C{LONG_FACTOR + 1}.
+        """
         if not tracemalloc.is_tracing():
             tracemalloc.start()
             self.addCleanup(tracemalloc.stop)

@@ -31,7 +31,9 @@ class MetadataTests(SynchronousTestCase):
         self.assertIn("Value is too long (limit: 512", self.refusal({"k": "v" * 513}))
 
     def test_bytesOfService(self):
-        """An agent and the catalog have the same limit, in bytes."""
+        """
+        Both the agent and the catalog accept a service's metadata value of 512 bytes in UTF-8, and refuse one of 513.
+        """
         with MemoryCluster() as cluster:
             for value, is_valid in (("é" * 256, True), ("é" * 256 + "e", False)):
                 for path, body in (
@@ -43,5 +45,6 @@ class MetadataTests(SynchronousTestCase):
                     self.assertEqual(b"Value is too long" in response.body, not is_valid, path)
 
     def test_charactersOfNode(self):
+        """The limit of 512 for a node's metadata value counts characters, not bytes."""
         self.assertEqual(node_metadata_problem({"k": "é" * 512}), "")
         self.assertIn("Value is too long", node_metadata_problem({"k": "é" * 513}))

@@ -60,12 +60,15 @@ class GatewayTests(SynchronousTestCase):
             self.assertTrue(has_gateway(own, instances), name)
 
     def test_criticalSidecars(self):
-        """Without a healthy sidecar, it serves the whole service, but no subset."""
+        """
+        If a service's only sidecar is critical, its terminating gateway is kept for callers of the whole service, but
+        left out for callers of a subset.
+        """
         own = [proxy("a", "api1", "critical")]
         self.assertEqual((has_gateway(own, [A1], WHOLE), has_gateway(own, [A1], SUBSET)), (True, False))
 
     def test_wholeService(self):
-        """One healthy sidecar replaces it for the whole service."""
+        """For callers of the whole service, the terminating gateway is left out as soon as one sidecar is healthy."""
         self.assertFalse(has_gateway([proxy("a", "api1", "critical"), proxy("b", "api1")], [A1, B1], WHOLE))
 
     def test_noFurtherQuery(self):

@@ -20,5 +20,8 @@ class ReleaseOrderTests(SynchronousTestCase):
         self.assertEqual([folder.name for folder in releases.releases()], NAMES)
 
     def test_since(self):
-        """The selection of later releases compares numbers too."""
+        """
+        C{releases(since=...)} returns the releases from that version on, comparing versions as numbers rather than
+        text.
+        """
         self.assertEqual([folder.name for folder in releases.releases(since=(0, 10, 0))], NAMES[3:])

@@ -21,37 +21,49 @@ class StoppedServerTests(ProcessTestCase):
         return self.ask("GET", f"/v1/{path}").json()
 
     def test_spellings(self):
-        """A session that names its check in two spellings is destroyed."""
+        """
+        A server starts on a log that destroys a session which names its check in two spellings, and the session is
+        gone.
+        """
         self.start_on("spellings")
         self.assertEqual(self.read("session/list"), [])
 
     def test_kind(self):
-        """A native service of the kind C{connect-enabled} is deregistered."""
+        """
+        A server starts on a log that deregisters a native service of the kind C{connect-enabled}, and the service is
+        gone.
+        """
         self.start_on("kind")
         self.assertEqual(self.read("catalog/node/host")["Services"], {})
 
     def test_number(self):
-        """A query template with a number out of range is refused."""
+        """A server starts on a log with a query template whose number is out of range, and does not store the query."""
         self.start_on("number")
         self.assertEqual(self.read("query"), [])
 
     def test_formula(self):
-        """A query template with 600 operators is stored."""
+        """A server starts on a log with a query template of 600 operators, and stores the query."""
         self.start_on("formula")
         self.assertEqual(len(self.read("query")), 1)
 
     def test_regexp(self):
-        """A query template with a long name and a class of 20,000 characters is stored."""
+        """
+        A server starts on a log with a query template that has a long name and a class of 20,000 characters, and stores
+        the query.
+        """
         self.start_on("regexp")
         self.assertEqual(len(self.read("query")), 1)
 
     def test_tree(self):
-        """A refused transaction that replaces a large tree changes nothing."""
+        """
+        A server starts on a log with a refused transaction that would replace a tree of 6,000 keys, and still has all
+        those keys.
+        """
         self.start_on("tree")
         self.assertEqual({*self.read("kv/shop/?keys")}, {f"shop/{number}" for number in range(6000)})
 
     def test_chain(self):
-        """A chain of 600 sessions ends with its first one."""
+        """A server starts on a log that ends the first of a chain of 600 sessions, and none of them remains."""
         self.start_on("chain")
         self.assertEqual(self.read("session/list"), [])
 
@@ -61,6 +73,9 @@ class StoppedServerTests(ProcessTestCase):
         self.assertEqual(len(self.read("acl/policy/name/wide")["Datacenters"]), 140_000)
 
     def test_lockIndex(self):
-        """A key with the highest lock index is locked."""
+        """
+        A server starts on a log that locks a key with the highest lock index. The key is locked, and its lock index is
+        0.
+        """
         self.start_on("lock_index")
         self.assertEqual([(key["LockIndex"], "Session" in key) for key in self.read("kv/a")], [(0, True)])

@@ -220,7 +220,10 @@ DAMAGES: dict[str, Change] = {
 
 @pytest.mark.parametrize("name", [*CHANGES, *DAMAGES])
 def test_recovers(consul_server: ConsulServer, name: str) -> None:
-    """The server is like that of the first test, at once; then this test changes it."""
+    """
+    Each test finds the server in the state that the first test saw, with a free lock, whatever the previous test did.
+    Each then applies its own change or damage for the next one.
+    """
     agent = Agent(consul_server)
     state = agent.state()
     first.update(first or state)

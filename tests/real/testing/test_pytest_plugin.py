@@ -310,7 +310,10 @@ class PytestTests(SynchronousTestCase):
         self.assertIn("1 passed", self.run_pytest(re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0]))
 
     def test_costsNothing(self) -> None:
-        """Runs that do not use the fixtures import only the plugin itself; setup.cfg names it."""
+        """
+        Importing the pytest plugin loads no module of Twisted and no other part of txconsul, and C{setup.cfg} registers
+        it as an entry point.
+        """
         code = (
             f"import sys, {PLUGIN}; print(*(name for name in sys.modules if name.startswith(('txconsul', 'twisted'))))"
         )

@@ -25,7 +25,10 @@ def app(environment, respond):
 
 class StartUvicornTests(ProcessTestCase):
     def test_instance(self) -> None:
-        """An instance has a token of its own, and serves as soon as it is started again. A second one can fail."""
+        """
+        An application from C{start_uvicorn} has its own token and the cluster's temporary directory, and serves right
+        after a restart. A second instance with an unknown option raises L{ClusterError} with its output.
+        """
         (self.directory / "main.py").write_text(WSGI)
         cluster = self.enterContext(ProcessCluster(datacenters=1, servers=1, clients=0))
         agent, http = cluster.service_agent(), self.enterContext(requests.Session())
@@ -42,7 +45,7 @@ class StartUvicornTests(ProcessTestCase):
         self.assertRegex(str(error), "(?s)^dc1-web-2 has ended unexpectedly.*--colour")
 
     def test_furtherProcesses(self) -> None:
-        """Options are refused with which processes would outlive the cluster."""
+        """C{start_uvicorn} refuses C{--workers=2} and C{--reload}, whose processes would outlive the cluster."""
         for option in "--workers=2", "--reload":
             error = self.assertRaises(ClusterError, ProcessCluster().start_uvicorn, "web", "main:app", option)
             self.assertIn("outlive", str(error))

@@ -102,7 +102,10 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_drain(self) -> None:
-        """After a signal, the instance is gone, and requests are served. Only a second interrupt ends the wait."""
+        """
+        After a signal, the instance is deregistered while requests are still served, with C{Connection: close}. The
+        server gets no signal until a second SIGINT ends the drain time.
+        """
         self.started()
         server = self.serve(drain=3600)
         await eventually_in_asyncio(lambda: self.healthy() == ["web-8000"])
@@ -118,7 +121,7 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_report(self) -> None:
-        """The application can report its status."""
+        """An instance is no longer listed as passing after its application has reported the status C{warning}."""
         self.started()
         app = RegisteredApp(without_lifespan, "web", 8000, client=self.client())
         server = Server(app)
@@ -129,7 +132,10 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_lifespan(self) -> None:
-        """The instance exists only between the application's startup and its shutdown, and once the server listens."""
+        """
+        The instance is registered only after the application's startup and once the server listens, and is deregistered
+        before the application's shutdown. The server's signal handler is then restored.
+        """
         self.started()
         seen = []
 
@@ -152,7 +158,10 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_startupFails(self) -> None:
-        """An application that fails to start is not taken for one without a lifespan."""
+        """
+        If the application's startup raises an error or reports a failure, the wrapper passes that on, and does not
+        report a completed startup.
+        """
 
         async def raises(scope: Message, receive: Receive, send: Send) -> None:
             await receive()
@@ -187,7 +196,10 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_noHandler(self) -> None:
-        """Hypercorn's workers do not handle SIGTERM. It ends them only after the deregistration."""
+        """
+        If the server has no handler for SIGTERM, as in Hypercorn's workers, the wrapper deregisters the instance and
+        then raises the signal again with its default action.
+        """
         self.started()
         server = self.serve(drain=0)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -200,7 +212,10 @@ class WrapperTests(ProcessTestCase):
         await server.shut_down()
 
     def test_otherEventLoop(self) -> None:
-        """Without asyncio, as with trio, the application has its lifespan, and the log has the cause."""
+        """
+        Outside asyncio, as with trio, the wrapper passes the lifespan on to the application, and logs an error that
+        asyncio is not in use.
+        """
         scopes = []
 
         async def app(scope: Message, receive: Receive, send: Send) -> None:
@@ -214,7 +229,10 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_agentDown(self) -> None:
-        """The application starts without an agent. It is registered when one starts, and when one has lost it."""
+        """
+        An application that starts without an agent logs a warning, and is registered when an agent starts. It is
+        registered again with a later agent that has empty data.
+        """
         with self.assertLogs(LOG, "WARNING") as logs:
             server = self.serve(ttl=1)
             await eventually_in_asyncio(lambda: logs.output)
@@ -250,7 +268,9 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_blocked_loop(self) -> None:
-        """The client's thread does not report an application as healthy while it cannot serve."""
+        """
+        An instance stops passing its check while the application's event loop is blocked, and passes again afterwards.
+        """
         self.started()
         server = self.serve(ttl=1)
         await eventually_in_asyncio(self.healthy)
@@ -311,7 +331,10 @@ class WrapperTests(ProcessTestCase):
 
     @in_asyncio
     async def test_refused(self) -> None:
-        """Without a permission the application serves, and it is registered once it has one."""
+        """
+        If ACLs refuse the registration, the wrapper logs the error and retries, so the instance is registered once the
+        agent has a token that allows it.
+        """
         self.patch(asgi, "RETRY_SECONDS", 0.05)
         self.started(acl={"enabled": True, "default_policy": "deny", "tokens": {"initial_management": "root"}})
         with self.assertLogs(LOG, "ERROR") as logs:

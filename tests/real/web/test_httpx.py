@@ -106,7 +106,11 @@ class TransportTests(TransportTestCase):
     """The transport of C{httpx.Client}."""
 
     def test_watched(self) -> None:
-        """Requests follow the healthy instances, and keep the last ones when the agent is down."""
+        """
+        Requests to a service's name go only to its healthy instances, follow changes of health, and use the last known
+        instances while the agent is down. Without a known instance they raise L{NoHealthyInstance}. Closing the client
+        ends its watches.
+        """
         agent = self.started()
         self.open()
         first, second = self.instance(), self.instance()
@@ -150,7 +154,7 @@ class TransportTests(TransportTestCase):
             self.assertEqual(self.post_stream().json(), [alive, "web.service.consul", "once"])
 
     def test_agentHangs(self) -> None:
-        """The first request waits for the agent only as long as for a connection."""
+        """If the agent does not respond, the first request raises L{NoHealthyInstance} after its connect timeout."""
         with socket.socket(socket.AF_UNIX) as agent:
             agent.bind(self.socket_path)
             agent.listen()
@@ -215,7 +219,10 @@ class WatchTests(TransportTestCase):
     """What both transports share is tested with one."""
 
     def test_namedPort(self) -> None:
-        """The host can name one of the ports of an instance."""
+        """
+        A request to C{admin.port.web.service.consul} goes to the instance's port named C{admin}, and one without a port
+        name to its default port.
+        """
         self.started()
         self.open()
         ports = [{"Name": "http", "Port": self.instance(), "Default": True}, {"Name": "admin", "Port": self.instance()}]
@@ -224,7 +231,7 @@ class WatchTests(TransportTestCase):
         self.assertEqual(self.request("http://admin.port.web.service.consul/").json()[0], ports[1]["Port"])
 
     def test_watchesAreBounded(self) -> None:
-        """The watch that was not used for the longest time ends."""
+        """With C{watches_max=2}, the transport keeps watching only the two services that were used most recently."""
         self.started()
         self.open(watches_max=2)
         self.register(self.instance())

@@ -95,7 +95,10 @@ class CallersTestCase(ProcessTestCase):
 
 class CallersTests(CallersTestCase):
     def test_scheme(self):
-        """The instance gets the scheme of the URL, unless the request has that header."""
+        """
+        The instance gets the URL's scheme in C{X-Forwarded-Proto}, unless the caller has set that header. The header is
+        not added to the caller's own request object.
+        """
         for get in self.callers:
             responses = get(WEB), get(WEB.replace("http", "https")), get(WEB, headers={"x-forwarded-PROTO": "https"})
             schemes = [response.json()["headers"]["x-forwarded-proto"] for response in responses]

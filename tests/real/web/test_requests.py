@@ -122,7 +122,9 @@ class AdapterTests(ProcessTestCase):
         self.assertRaises(requests.exceptions.ProxyError, self.send, url=f"http://{web.address}/")
 
     def test_noInstance(self) -> None:
-        """A request waits for the agent only as long as for a connection."""
+        """
+        If the agent has not responded within the connect timeout, a request raises L{NoInstanceError} with that reason.
+        """
         error = self.assertRaises(NoInstanceError, self.send, timeout=(0.01, None))
         self.assertEqual(str(error), "service 'web' cannot be looked up: the agent has not responded yet")
 
@@ -142,13 +144,19 @@ class AdapterTests(ProcessTestCase):
         self.assertEqual([request.body for request in web.requests], [b"once"])
 
     def test_handshakeTimeout(self) -> None:
-        """A handshake without a response counts as no connection. The error has the original request."""
+        """
+        If no instance answers the TLS handshake, a POST is tried at three of the four instances, and raises
+        C{ConnectTimeout} with the original request.
+        """
         self.register(*(self.port(listens=True) for _ in range(4)))
         error = self.assertRaises(requests.ConnectTimeout, self.send, "POST", SECURE_WEB, timeout=0.01)
         self.assertEqual((error.__notes__[0].count(" port "), error.request.url), (3, SECURE_WEB))
 
     def test_lost(self) -> None:
-        """After a lost connection, only a request without an effect and with a body in memory is sent again."""
+        """
+        After a lost connection, a GET with a body in memory is sent three times in all. A GET with a streamed body and
+        a PUT are sent only once.
+        """
         self.open(max_retries=5)
         for method, body, count in ("GET", b"a", 3), ("GET", io.BytesIO(b"a"), 1), ("PUT", b"a", 1):
             web = self.instance(hang_up)

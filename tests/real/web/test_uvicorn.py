@@ -140,7 +140,10 @@ class UvicornTests(AgentTestCase):
             self.assertEqual((program.wait(), program.lines), (0, re.findall(r"print\(.*\)  # (.*)", code)))
 
     def test_workers(self) -> None:
-        """The instance outlives a worker that ends and one that is killed. It ends with the last ones."""
+        """
+        An instance stays registered when one uvicorn worker is terminated and another is killed. After Ctrl-C to all
+        workers, it is deregistered and its lock file is removed.
+        """
         server = self.serve(self.own_address(), 2)
         ending, killed = self.workers(server)
         callers = self.start_callers(1)

@@ -111,7 +111,9 @@ class CommandTests(ProcessTestCase):
         self.assertEqual(self.python(_IMPORTS), "".join(expected))
 
     def test_refused(self) -> None:
-        """What cannot work says so in one sentence."""
+        """
+        On Windows, each command that cannot work there ends with status 1 and a single line that gives the reason.
+        """
         names = ["agent", "validate", "plugins", "connect proxy", "connect envoy pipe-bootstrap"]
         names.append("operator raft recover")
         others = {
@@ -226,21 +228,21 @@ class ErrorTests(SynchronousTestCase):
                 self.assertRaises(PermissionError, files.replace_file, "a", "b")
 
     def test_seekablePipe(self) -> None:
-        """A pipe is not read twice, although it claims that it can be."""
+        """C{is_seekable} is false for a pipe, even if its C{seekable} method returns true."""
         reader, writer = os.pipe()
         os.close(writer)
         with open(reader, "rb") as pipe, patch.object(pipe, "seekable", return_value=True):
             self.assertFalse(files.is_seekable(pipe))
 
     def test_closedPipe(self) -> None:
-        """An invalid argument means a closed pipe only on Windows."""
+        """An C{OSError} with C{EINVAL} is taken for a closed pipe on Windows, but not on other systems."""
         error = OSError(errno.EINVAL, "Invalid argument")
         self.assertFalse(main._is_closed_pipe(error))
         with patch.object(main, "sys", platform="win32"):
             self.assertTrue(main._is_closed_pipe(error))
 
     def test_socketError(self) -> None:
-        """An error of a socket has the text of Windows."""
+        """For a socket error with a Windows error code, L{system_error} returns the error's own message."""
         error = OSError(10061, "No connection could be made")
         error.winerror = 10061
         self.assertEqual(system_error(error), "No connection could be made")

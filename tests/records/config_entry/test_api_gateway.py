@@ -26,7 +26,10 @@ class APIGatewayTests(SynchronousTestCase):
         self.assertEqual(problem("api-gateway", Listeners=listeners), "")
 
     def test_refused(self) -> None:
-        """Invalid entries."""
+        """
+        An API gateway without listeners, or with an invalid listener name, port, protocol, host name or TLS setting, is
+        refused with an error that names the problem.
+        """
         for listeners, text in (
             ([], "api gateway must have at least one listener"),
             ([HTTP | {"Name": "A"}], 'listener name "A" is invalid, must be at least 1 character and contain only'),
@@ -50,7 +53,10 @@ class APIGatewayTests(SynchronousTestCase):
             self.assertTrue(found.startswith(text), f"{found!r} is not {text!r}")
 
     def test_filledIn(self) -> None:
-        """Protocols are converted to lower case, and certificates are in entries by default."""
+        """
+        A listener's protocol is stored in lower case, and a certificate reference without a kind gets
+        C{inline-certificate}.
+        """
         (listener,) = stored("api-gateway", Listeners=[with_certificate(Name="c") | {"Protocol": "HTTP"}])["Listeners"]
         self.assertEqual(listener["Protocol"], "http")
         self.assertEqual(

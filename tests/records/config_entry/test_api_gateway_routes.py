@@ -18,7 +18,10 @@ class RouteTests(SynchronousTestCase):
     """C{http-route} and C{tcp-route}."""
 
     def test_refusedHTTP(self) -> None:
-        """Invalid HTTP routes, with the position of the error."""
+        """
+        An HTTP route with an invalid host name, parent or match is refused, and the error for a match gives its
+        position. The last two cases are valid.
+        """
         here = "Rule[0], Match[0], "
         for fields, text in (
             ({"Hostnames": [""]}, 'host "" must be a valid DNS hostname'),
@@ -47,13 +50,16 @@ class RouteTests(SynchronousTestCase):
             self.assertEqual(problem("http-route", **fields), text)
 
     def test_refusedTCP(self) -> None:
-        """A TCP route has one service."""
+        """A TCP route is refused with two services, and accepted with one."""
         services = [{"Name": "a"}, {"Name": "b"}]
         self.assertEqual(problem("tcp-route", Services=services), "tcp-route currently only supports one service")
         self.assertEqual(problem("tcp-route", Services=services[:1], Parents=[{"Name": "gw"}]), "")
 
     def test_weights(self) -> None:
-        """Only an explicit 0 beside a positive weight stays."""
+        """
+        A service's weight of 0 is kept if another service has a positive weight. Missing weights become 1, as do
+        weights that are all 0.
+        """
         for given, expected in (([2, 0], [2, 0]), ([2, None], [2, 1]), ([None, 0], [1, 0]), ([0, 0], [1, 1])):
             services = [{"Name": "a"} | ({} if weight is None else {"Weight": weight}) for weight in given]
             (rule,) = stored("http-route", Rules=[{"Services": services}])["Rules"]
@@ -65,7 +71,10 @@ class RouteTests(SynchronousTestCase):
         self.assertEqual(rule["Matches"][0]["Path"], {"Match": "prefix", "Value": "/public"})
 
     def test_filledIn(self) -> None:
-        """The defaults are every path, equal weights, and an API gateway as the parent."""
+        """
+        A stored HTTP route has its defaults filled in: the parent kind C{api-gateway}, the path prefix C{/}, and weight
+        1 for a negative weight. Its method is in upper case.
+        """
         rule = {"Matches": [{"Method": "get"}], "Services": [{"Name": "a", "Weight": -3}]}
         found = stored("http-route", Parents=[{"Name": "gw"}], Rules=[rule])
         self.assertEqual(found["Parents"][0]["Kind"], "api-gateway")

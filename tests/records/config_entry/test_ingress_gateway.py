@@ -23,7 +23,10 @@ class IngressGatewayTests(SynchronousTestCase):
     """C{ingress-gateway}."""
 
     def test_listeners(self) -> None:
-        """Invalid listeners."""
+        """
+        Each invalid listener of an ingress gateway is refused with its exact error text, and cases with an empty text
+        are accepted. The host C{*} is refused when TLS is enabled.
+        """
         here = "(listener on port 80)"
         there = '(service "a" on listener on port 80)'
         several = listener() | {"Services": [{"Name": "a"}, {"Name": "b"}]}
@@ -73,7 +76,10 @@ class IngressGatewayTests(SynchronousTestCase):
         self.assertTrue(found.startswith("Host '*' is not allowed when TLS is enabled"))
 
     def test_certificates(self) -> None:
-        """A certificate needs a name and a source, which may be on different levels."""
+        """
+        An ingress gateway's SDS certificate needs both C{CertResource} and C{ClusterName}, and the cluster name may be
+        inherited from the gateway. A service with its own certificate also needs C{Hosts}.
+        """
         here, there = "(listener on port 80)", '(service "a" on listener on port 80)'
         for gateway, own, service, text in (
             (sds("", "r"), {}, {}, "TLS.SDS.ClusterName is required if CertResource is set"),
@@ -98,6 +104,6 @@ class IngressGatewayTests(SynchronousTestCase):
             self.assertEqual(problem("ingress-gateway", Listeners=[listener(**service) | own], **gateway), text)
 
     def test_filledIn(self) -> None:
-        """The default protocol is TCP."""
+        """A listener without a protocol is stored with C{tcp}, and a given protocol is stored in lower case."""
         found = stored("ingress-gateway", Listeners=[listener(""), listener("HTTP")])
         self.assertEqual([one["Protocol"] for one in found["Listeners"]], ["tcp", "http"])

@@ -25,7 +25,10 @@ class JWTProviderTests(SynchronousTestCase):
     """C{jwt-provider}."""
 
     def test_keys(self) -> None:
-        """Keys come from one source, which is valid."""
+        """
+        A JWT provider needs exactly one valid key set, local or remote. Each invalid one is refused with its exact
+        error text.
+        """
         one_of = "must specify exactly one of"
         for keys, text in (
             (None, "JSONWebKeySet is required"),
@@ -53,7 +56,10 @@ class JWTProviderTests(SynchronousTestCase):
             self.assertEqual(problem("jwt-provider", JSONWebKeySet=keys), text)
 
     def test_tokens(self) -> None:
-        """Each location of a token has one type; all errors are reported."""
+        """
+        Each token location of a JWT provider must be exactly one of header, query parameter and cookie, and all invalid
+        locations are reported together. Forwarding needs a header name, and the provider needs a name.
+        """
         locations = [{}, {"Header": {}}, {"Cookie": {"Name": "a"}}, {"QueryParam": {}, "Cookie": {}}]
         self.assertEqual(
             problem("jwt-provider", JSONWebKeySet=LOCAL, Locations=locations),

@@ -36,19 +36,22 @@ class LongTextTests(SynchronousTestCase):
             self.assertRaises(BadSetting, satisfies, "1.30.0", text)
 
     def test_keyInErrors(self) -> None:
-        """The errors for the values below a long key have only its start."""
+        """The error for an invalid value below a key of 10,000 characters stays shorter than 1,000 characters."""
         for failover in ({"Datacenters": [[], []]}, {"a": 1, "b": 2}):
             error = self.assertRaises(BadValue, entry_from, {"Kind": "service-resolver", "Failover": {LONG: failover}})
             self.assertLess(len(str(error)), 1000)
 
     def test_keyInJSONPaths(self) -> None:
-        """The paths of the values in other requests have only the start of a key, too."""
+        """A JSON decoding error for a value below a key of 10,000 characters stays shorter than 1,000 characters."""
         for config in ({LONG: 10**400}, {"a": {LONG: 10**400}}):
             error = self.assertRaises(json.BadJSON, json.from_json, NodeService, {"Proxy": {"Config": config}})
             self.assertLess(len(str(error)), 1000)
 
     def test_nameOfResolver(self) -> None:
-        """The name of a resolver is not quoted for each valid target."""
+        """
+        Validating a resolver with valid failover targets never calls C{quote} on the resolver's name, which may be
+        long.
+        """
         quoted: list[str] = []
         self.patch(resolver, "quote", quoted.append)
         self.assertEqual(problem("service-resolver", Name="web", Failover={"*": {"Targets": [{}, {}]}}), "")

@@ -26,6 +26,8 @@ class CurveTests(SynchronousTestCase):
             self.assertIn(f"error in outgoing TLS configuration: {error}", str(refusal))
 
     def test_olderServers(self):
-        """Only a list that is not empty needs upgraded servers."""
+        """
+        L{newer_settings} reports C{ECDHCurves} as a setting that needs upgraded servers only if the list is not empty.
+        """
         self.assertEqual([*newer_settings(entry(ecdh_curves=("P-256",)))], ["TLS.Outgoing.ECDHCurves"])
         self.assertEqual([*newer_settings(entry(ecdh_curves=()))], [])

@@ -16,21 +16,30 @@ class PercentTests(SynchronousTestCase):
     """What Envoy gets for a value, and whether the write warns."""
 
     def test_escapes(self) -> None:
-        """Escapes of URLs are sent as text without a warning, even if two of them have the form of a variable."""
+        """
+        L{header_format} doubles the percent signs of URL escapes, so that Envoy sends them as text, even if two escapes
+        look like a variable. There is no warning.
+        """
         for value in ("Basic%20abc", "a%3D%3D", "%C3%A9", "%c3%a9", "%20ABC%20", "%CEL%20"):
             self.assertEqual((header_format(value), percent_warning(value)), (value.replace("%", "%%"), ""))
 
     def test_variables(self) -> None:
-        """Variables and doubled signs stay, without a warning."""
+        """L{header_format} leaves Envoy's variables and doubled percent signs unchanged, and there is no warning."""
         for value in ("100%%", "%%20", "%REQ(x-id):8%%PROTOCOL%", "%ACCESS_LOG_TYPE%", "%START_TIME(%s.%3f)%"):
             self.assertEqual((header_format(value), percent_warning(value)), (value, ""))
 
     def test_mixed(self) -> None:
-        """An escape may be directly beside a variable."""
+        """
+        L{header_format} doubles the percent signs of URL escapes directly beside a variable, and leaves the variable
+        unchanged.
+        """
         self.assertEqual(header_format("%20%HOSTNAME%%3D"), "%%20%HOSTNAME%%%3D")
 
     def test_otherSigns(self) -> None:
-        """A sign that Envoy cannot read is sent as text, with a warning."""
+        """
+        L{header_format} doubles percent signs that are neither a URL escape nor a valid variable, and a warning says
+        that they are sent as text.
+        """
         for value in ("100%", "%2", "%REQUEST_ID%", "%REQ%", "%PROTOCOL(a)%", "%PROTOCOL:3%", "%REQ(a"):
             self.assertEqual(header_format(value), value.replace("%", "%%"))
             self.assertIn("sent as text", percent_warning(value))

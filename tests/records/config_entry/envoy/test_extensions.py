@@ -48,15 +48,18 @@ class ExtensionTests(SynchronousTestCase):
         )
 
     def test_unusedStatus(self) -> None:
-        """Envoy has no status 306."""
+        """The C{ext-authz} extension refuses 306 as C{StatusOnError}, a status that Envoy does not have."""
         self.assertIn("306 is not supported", problems("ext-authz", {"Config": {"StatusOnError": 306}}))
 
     def test_lambda(self) -> None:
-        """An AWS function needs a name."""
+        """The C{aws/lambda} extension is valid with an C{ARN}, and refused without one."""
         self.check("aws/lambda", [({"ARN": "arn:x"}, ""), ({}, "ARN is required")])
 
     def test_callers(self) -> None:
-        """Services for external authorization are in the mesh, or on this machine."""
+        """
+        C{ext-authz} needs exactly one service, whose target is in the mesh or a valid port of this machine, and refuses
+        an unknown status or an ambiguous header matcher. C{otel-access-logging} needs a gRPC service.
+        """
         self.check(
             "ext-authz",
             [
@@ -92,7 +95,9 @@ class ExtensionTests(SynchronousTestCase):
         )
 
     def test_wasm(self) -> None:
-        """A WebAssembly program comes from a file or from a service."""
+        """
+        The C{wasm} extension needs either a local file or a remote source with a checksum, and a supported protocol.
+        """
         code = {"Remote": {"HttpURI": {"Service": {"Name": "files"}, "URI": "https://files/a.wasm"}, "SHA256": "c9"}}
         self.check(
             "wasm",
@@ -106,7 +111,10 @@ class ExtensionTests(SynchronousTestCase):
         )
 
     def test_propertyOverride(self) -> None:
-        """A patch must match the resource; otherwise the error lists its fields."""
+        """
+        C{property-override} accepts a patch only if its path and value fit a field of the Envoy resource. The error for
+        an empty or unknown path lists the available fields.
+        """
         self.check(
             "property-override",
             [
