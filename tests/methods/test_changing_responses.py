@@ -118,12 +118,12 @@ class SampleTests(SynchronousTestCase):
     """The samples are complete."""
 
     def test_everyRead(self):
-        """Each read has requests."""
+        """C{FIELDS} has sample requests for exactly the read methods that are not in C{WITHOUT_INDEX}."""
         reads = {name for name, method in METHODS.items() if isinstance(method, Read)}
         self.assertEqual(reads - WITHOUT_INDEX, set(FIELDS))
 
     def test_everyCommand(self):
-        """Each command that can change the state is made."""
+        """The random writes produce every kind of command, except perhaps C{ACL_LEGACY} and C{SYSTEM_METADATA}."""
         server, made = Server(Random(0)), set()
         while len(made) < len(COMMANDS) - 2 and server.index < 5000:
             server.write()
@@ -198,7 +198,10 @@ class KnownChangeTests(SynchronousTestCase):
 
     @slow
     def test_histories(self):
-        """Each response follows each command."""
+        """
+        After each command in C{HISTORIES}, each read equals one without caches, and a changed response has a higher
+        index and calls its watch.
+        """
         for name, commands in HISTORIES.items():
             server = Server(Random(0))
             tokens = TOKENS[::2] if "spelling" in name else TOKENS[:1]
@@ -275,12 +278,18 @@ class SearchTests(SynchronousTestCase):
     """Random commands."""
 
     def test_betweenReads(self):
-        """Writes between the reads."""
+        """
+        After each batch of random writes, each read equals one without caches, and a changed response has a higher
+        index and calls its watch.
+        """
         for seed in seeds("changing-responses", 5):
             self.assertEqual([*faults_after_writes(seed)][:1], [])
 
     def test_atPauses(self):
-        """Reads and writes at the pauses of long reads."""
+        """
+        A long read stays correct when another client reads during its pauses. If writes during the pauses outdate its
+        response, that response does not get the present index.
+        """
         use_small_steps(self)
         for seed in seeds("paused-reads", 1):
             self.assertEqual([*faults_at_pauses(seed)][:1], [])

@@ -61,12 +61,15 @@ class FilterTests(SynchronousTestCase):
         return self.served.call(method, request).value
 
     def test_nodes(self) -> None:
-        """Nodes by any of their fields."""
+        """C{Catalog.ListNodes} returns only the nodes whose metadata matches the filter."""
         found = self.value("Catalog.ListNodes", asked(DCSpecificRequest, "Meta.zone == south"))
         self.assertEqual([one.node for one in found], ["rack2"])
 
     def test_services(self) -> None:
-        """Names and tags of those instances that pass, which are looked at with their nodes."""
+        """
+        C{Catalog.ListServices} returns the names and tags of only those instances that match the filter, which may also
+        test their nodes' metadata.
+        """
         ask = self.value
         self.assertEqual(ask("Catalog.ListServices", asked(DCSpecificRequest, "ServicePort == 25")), {"mail": ["in"]})
         south = asked(DCSpecificRequest, "NodeMeta.zone == south")
@@ -75,7 +78,10 @@ class FilterTests(SynchronousTestCase):
         self.assertEqual(ask("Catalog.ListServices", both), {"web": ["t1"]})
 
     def test_ofNode(self) -> None:
-        """A node's services, and its checks; the node itself is shown all the same."""
+        """
+        A filter selects among a node's services and among its checks. The node itself is still returned, and an unknown
+        node gives C{None}.
+        """
         request = asked(NodeSpecificRequest, "Port == 25", node="rack1")
         node, services = self.value("Catalog.NodeServices", request)
         self.assertEqual((node.node, list(services)), ("rack1", ["mail"]))
@@ -85,7 +91,7 @@ class FilterTests(SynchronousTestCase):
         self.assertEqual([one.check_id for one in self.value("Health.NodeChecks", request)], ["disk"])
 
     def test_ofService(self) -> None:
-        """A service's instances, plain and with their health, and its checks."""
+        """A filter selects among a service's instances, in the catalog and with their health, and among its checks."""
         request = asked(ServiceSpecificRequest, "t1 in ServiceTags", service_name="web")
         self.assertEqual([one.service_id for one in self.value("Catalog.ServiceNodes", request)], ["web-1"])
         request = asked(ServiceSpecificRequest, "Checks.Status == critical", service_name="web")
@@ -96,12 +102,12 @@ class FilterTests(SynchronousTestCase):
         self.assertEqual([one.node for one in self.value("Health.ServiceChecks", request)], ["rack2"])
 
     def test_ofState(self) -> None:
-        """Checks of one status, or of any."""
+        """C{Health.ChecksInState} returns only the checks that match the filter."""
         request = asked(ChecksInStateRequest, "CheckID == disk", state="any")
         self.assertEqual([one.node for one in self.value("Health.ChecksInState", request)], ["rack1", "rack2"])
 
     def test_index(self) -> None:
-        """The index is that of the state, whatever the filter leaves."""
+        """A read whose filter matches nothing has the same index as the read without a filter."""
         for method, request in (
             ("Catalog.ListNodes", DCSpecificRequest),
             ("Catalog.ListServices", DCSpecificRequest),
@@ -120,7 +126,7 @@ class FilterTests(SynchronousTestCase):
         self.assertEqual([one.node for one in self.successResultOf(waiting).value], ["rack1", "rack3"])
 
     def test_refused(self) -> None:
-        """A filter that does not suit is refused before anything is read, also where there is nothing to filter."""
+        """A filter with an unknown field or invalid syntax raises C{BadExpression}, even if the catalog is empty."""
         served = Served()
         for method, request in (
             ("Catalog.ListNodes", asked(DCSpecificRequest, "Nope == 1")),
@@ -150,8 +156,8 @@ class HTTPTests(SynchronousTestCase):
 
     def test_errors(self) -> None:
         """
-        Status 500 and the reason. Answers of the catalog have an empty index header, those for a service's health have
-        none.
+        An invalid filter gets the status 500 with the reason. The error has C{X-Consul-Knownleader} for the lists of
+        nodes and checks, but not for a service's health.
         """
         asking = Asking()
         for path, meta in (("catalog/nodes", True), ("health/state/any", True), ("health/service/web", False)):
@@ -162,7 +168,10 @@ class HTTPTests(SynchronousTestCase):
             self.assertEqual(b"X-Consul-Knownleader: false" in answer.head, meta)
 
     def test_members(self) -> None:
-        """Members by their tags, numbers and names; addresses are bytes, which have no text."""
+        """
+        The agent's members can be filtered by tags, status, name and the bytes of their address. Comparing the address
+        with text gets the status 500.
+        """
         asking = Asking()
         member = {"Name": "s1", "Addr": "127.0.0.1", "Port": 8301, "Tags": {"dc": "dc1"}, "Status": 1}
         introspection = asking.served.context.introspection
@@ -179,7 +188,10 @@ class HTTPTests(SynchronousTestCase):
         self.assertEqual((answer.status, b"X-Consul-Index" in answer.head), (500, False))
 
     def test_seen(self) -> None:
-        """For maps without declared fields, an unknown selector is an error only if there is a value."""
+        """
+        C{select_untyped} refuses an unknown field only if there is a row to test, and refuses invalid syntax even
+        without rows.
+        """
         check = HealthCheck(check_id="c", name="beat", status="passing")
         self.assertEqual(select_untyped("Nope == 1", HealthCheck, {}), {})
         self.assertEqual(select_untyped("Name == beat", HealthCheck, {"c": check}), {"c": check})
@@ -203,7 +215,10 @@ class HTTPTests(SynchronousTestCase):
             self.assertEqual(named, plain)
 
     def test_backend(self) -> None:
-        """A blocking query for the health of a service is answered from a view, and the header says so."""
+        """
+        The header C{Query-Backend} is C{blocking-query} for a plain read of a service's health, and C{streaming} for
+        one with an index, whose filter still applies.
+        """
         asking = Asking()
         populate(asking.served)
         plain = asking.ask("GET", "/v1/health/service/web")

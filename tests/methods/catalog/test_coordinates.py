@@ -188,12 +188,17 @@ class NearestTests(SynchronousTestCase):
         ]
 
     def test_everyAnswer(self) -> None:
-        """The nearest first, and nodes without a place last."""
+        """
+        Each read of nodes, instances or checks lists the node nearest to the source first, and a node without a
+        coordinate last. The letter case of the source's name does not matter.
+        """
         for node, wanted in (("d", "dbac"), ("D", "dbac"), ("a", "abdc"), ("b", "bdac")):
             self.assertEqual(self.everywhere(source(node)), [list(wanted)] * 5, node)
 
     def test_nothingKnown(self) -> None:
-        """Without a place of its own a source changes nothing; nor does one of another datacenter."""
+        """
+        Rows keep their order if the source node has no coordinate, is unknown, or is not given with this datacenter.
+        """
         for asked in (source("c"), source("nobody"), QuerySource(datacenter="dc2", node="d"), QuerySource(node="d")):
             self.assertEqual(self.everywhere(asked), [list("abcd")] * 5, asked)
 
@@ -221,18 +226,21 @@ class NearestTests(SynchronousTestCase):
         self.failureResultOf(waiting)
 
     def test_keptWhileNothingChanges(self) -> None:
-        """The same question has the same rows, not sorted anew."""
+        """Repeating a read that is sorted by distance returns the cached list object."""
         asked = ServiceSpecificRequest(datacenter="dc1", service_name="web", source=source("d"))
         first = self.near.ask("Health.ServiceNodes", asked).value
         self.assertIs(self.near.ask("Health.ServiceNodes", asked).value, first)
 
     def test_otherDimensions(self) -> None:
-        """A place in another space is not known."""
+        """A node whose coordinate has another number of dimensions is sorted like one without a coordinate."""
         self.near.place("d", Position(vec=(1.0,)))
         self.assertEqual(self.everywhere(source("b")), [list("bacd")] * 5)
 
     def test_stable(self) -> None:
-        """Rows of nodes that are equally far stay in their order, whatever the places."""
+        """
+        Sorting by distance keeps the order of rows that are equally far, and of all rows if the source has no
+        coordinate.
+        """
 
         @settings(max_examples=tries(5))
         @given(st.lists(st.sampled_from([None, 0.0, 1.0, 2.0]), min_size=4, max_size=4), st.permutations("abcd"))
@@ -273,7 +281,10 @@ class DatacentersTests(SynchronousTestCase):
     """The coordinates of the servers of all datacenters."""
 
     def test_told(self) -> None:
-        """The coordinates of the agent's pools are listed, unless they are disabled or there is no agent."""
+        """
+        C{Coordinate.ListDatacenters} returns the servers' coordinates from the agent, and an empty list if there is no
+        agent or coordinates are disabled.
+        """
         near = Near()
         found = [DatacenterMap(area_id="wan", datacenter="dc1", coordinates=())]
         server = near.served.context

@@ -36,7 +36,10 @@ class FailoverRaceTests(SynchronousTestCase):
         return outcome[0]
 
     def test_asInSequence(self):
-        """The result is that of asking one after the other, and comes in time for a DNS client."""
+        """
+        For any three targets, the race returns the first one that has instances, as asking them in turn would. A silent
+        target before that one delays the result by at most about C{PREFERENCE_SECONDS}.
+        """
         for targets in product((FOUND, SLOW, EMPTY, ERROR, SILENT), repeat=3):
             failovers, result, seconds, _ = self.race(targets)
             first = next((at for at, target in enumerate(targets) if target[1]), None)
@@ -52,20 +55,25 @@ class FailoverRaceTests(SynchronousTestCase):
         self.assertEqual(self.race([ERROR, EMPTY, FOUND, FOUND])[3], [0, 1, 2])
 
     def test_suspected(self):
-        """A suspected target delays no later one. Its result counts if no other has instances."""
+        """
+        The race does not wait for a target that is suspected to be silent before it asks the next. The suspected
+        target's instances are still used if no other target has any.
+        """
         self.assertEqual(self.race([SILENT, FOUND], {0})[:3], (2, (1, True), 0.05))
         self.assertEqual(self.race([SLOW, EMPTY], {0})[:2], (1, (0, True)))
 
     @slow
     def test_many(self):
-        """Any number of targets may be silent, or fail at once."""
+        """
+        A target with instances is found within about C{PREFERENCE_SECONDS}, even behind 1,200 silent or failing ones.
+        """
         for useless in (SILENT, ERROR):
             failovers, _, seconds, _ = self.race([useless] * 1200 + [FOUND])
             self.assertEqual(failovers, 1201)
             self.assertLess(seconds, PREFERENCE_SECONDS + 0.1)
 
     def test_cancel(self):
-        """When the client disconnects, the calls and timers end."""
+        """Cancelling the race cancels both calls that have started, and leaves no timer."""
         clock, cancelled = Clock(), []
         race = FailoverRace([lambda: Deferred(cancelled.append)] * 3, bool, clock)
         clock.advance(0.5)

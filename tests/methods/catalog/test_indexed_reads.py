@@ -70,7 +70,10 @@ class IndexedReadTests(SynchronousTestCase):
     """Reads with C{?filter} or C{?node-meta}."""
 
     def test_filters_as_scan(self):
-        """The response is that of an equal filter for which no index is used, also in what it says about ACLs."""
+        """
+        A filter that can use an index gives the same response as its form C{(x) or (x)}, which needs a scan, including
+        whether ACLs have hidden rows.
+        """
         store = catalog(6)
         for authorizer in (ALLOW_ALL, *map(token, RULES)):
             for method, expressions in FILTERS.items():
@@ -90,7 +93,10 @@ class IndexedReadTests(SynchronousTestCase):
             self.assertEqual([node.node for node in it.store.catalog.nodes_with_meta(meta)], [*names])
 
     def test_work(self):
-        """Three times the catalog takes no more work."""
+        """
+        A read with a filter or with node metadata runs less than 10 % more lines of code when the catalog is three
+        times as large.
+        """
         meta = {"side": "odd", "rack": "r1"}
         requests = [
             ("Catalog.ListNodes", DCSpecificRequest(node_meta_filters=meta)),
@@ -125,7 +131,7 @@ class IndexedReadTests(SynchronousTestCase):
         self.assertLessEqual(lines[1], lines[0])
 
     def test_unknown_peers(self):
-        """No tables are made for each request that names a peer without imported data."""
+        """Reads for different unknown peers get the same store, and create no tables for those peers."""
         store = catalog(0)
         self.assertIs(store.of_peer_for_reading("east"), store.of_peer_for_reading("west"))
         self.assertEqual(store.tables.imported, {})
@@ -135,7 +141,10 @@ class HiddenNodeTests(SynchronousTestCase):
     """The list of services for a token that may not read every node."""
 
     def test_as_scan(self):
-        """Whichever nodes are hidden, the list and its order are those of a filter that selects every instance."""
+        """
+        Whichever nodes a token may not read, its list of services equals, in order, the list for a filter that matches
+        every instance.
+        """
         it = Driven()
         nodes = {"A": ("web", "db"), "b": ("web", "Web"), "C": ("web", "mail"), "empty": ()}
         for node, names in nodes.items():
@@ -151,7 +160,7 @@ class HiddenNodeTests(SynchronousTestCase):
             self.assertEqual(*results, chosen)
 
     def test_with_metadata(self):
-        """A hidden node adds no tag to the services of the nodes with its metadata."""
+        """A list of services by node metadata leaves out the tags of an instance whose node the token may not read."""
         request = DCSpecificRequest(node_meta_filters={"rack": "r0"})
         self.assertEqual(read(catalog(4), LIST, request, token(RULES[2]))[1], {"s0": ["t3"]})
 
@@ -175,7 +184,10 @@ class MeshGatewayTests(SynchronousTestCase):
     """The dump of mesh gateways that proxies read."""
 
     def test_index(self):
-        """Only this dump keeps its index when another service is registered."""
+        """
+        The dump of mesh gateways that proxies request keeps its index when an ordinary service is registered. A dump
+        with other options gets a new index.
+        """
         of_proxies = {"use_service_kind": True, "service_kind": "mesh-gateway", "nodes_only": True}
         for other in ({}, {"use_service_kind": False}, {"service_kind": "ingress-gateway"}, {"nodes_only": False}):
             it, request, indexes = Driven(), ServiceDumpBody(**of_proxies | other), set()

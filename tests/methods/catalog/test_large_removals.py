@@ -100,15 +100,23 @@ class LargeRemovalTests(SynchronousTestCase):
         self.assertLessEqual(max(removed), ROWS_MAX + 2)
 
     def test_node(self) -> None:
-        """A node with everything on it."""
+        """
+        Deregistering a node with many services, checks and sessions is split into small log entries, with the same
+        result as one entry.
+        """
         self.verify_split("Catalog.Deregister", DeregisterRequest(datacenter="dc1", node="Big"))
 
     def test_service(self) -> None:
-        """A service whose check has many sessions."""
+        """
+        Deregistering a service whose check has many sessions is split into small log entries, with the same result as
+        one entry.
+        """
         self.verify_split("Catalog.Deregister", DeregisterRequest(datacenter="dc1", node="Big", service_id="Web0"))
 
     def test_check(self) -> None:
-        """A check with many sessions."""
+        """
+        Deregistering a check with many sessions is split into small log entries, with the same result as one entry.
+        """
         self.verify_split("Catalog.Deregister", DeregisterRequest(datacenter="dc1", node="Big", check_id="serfHealth"))
 
     def test_failure(self) -> None:
@@ -116,7 +124,10 @@ class LargeRemovalTests(SynchronousTestCase):
         self.verify_split("Catalog.Register", registration("Big", "serfHealth", "critical"))
 
     def test_notSplit(self) -> None:
-        """Other writes for such a node are one entry, and end no session."""
+        """
+        Writes that end none of a node's many sessions, such as a warning or the removal of an unused check, are one log
+        entry each.
+        """
         for request in (
             registration("Big", "serfHealth", "warning"),
             registration("Big", "Own0", "critical"),
@@ -135,7 +146,7 @@ class LargeRemovalTests(SynchronousTestCase):
         self.assertEqual(content(self.served), before)
 
     def test_failedPart(self) -> None:
-        """The caller gets the error of a part."""
+        """If a log entry of a split removal cannot be proposed, the caller gets that error."""
         self.served.consensus.refused = LeadershipLost()
         self.failureResultOf(self.call(DeregisterRequest(datacenter="dc1", node="Big")), LeadershipLost)
 

@@ -170,7 +170,10 @@ class WritingTests(SynchronousTestCase):
         self.refused("Unknown prepared query operation: burn", op="burn", id=second)
 
     def test_refusedByTheState(self) -> None:
-        """Errors that only the state can detect."""
+        """
+        A query is refused if its name is taken or its template has an unknown type, with Consul's error that begins
+        with "raft apply failed".
+        """
         self.served.put(name="q")
         self.refused("raft apply failed: name 'q' aliases an existing query name", name="q")
         bad = QueryTemplateOptions(type="suffix")
@@ -196,7 +199,7 @@ class TemplateWritingTests(SynchronousTestCase):
         return str(error)
 
     def test_invalid(self) -> None:
-        """An invalid template has the error that Consul's state returns."""
+        """A template with an invalid regular expression is refused with Consul's error text, and is not proposed."""
         self.assertEqual(
             self.refusal(regexp="("),
             "raft apply failed: failed compiling template: Bad Regexp: error parsing regexp: missing closing ): `(`",
@@ -209,7 +212,10 @@ class TemplateWritingTests(SynchronousTestCase):
         self.assertEqual(self.served.consensus.proposed, [])
 
     def test_characters(self) -> None:
-        """Each part of a template counts towards its size."""
+        """
+        A template with C{TEMPLATE_CHARACTERS_MAX} characters is accepted and one with a character more is refused,
+        whether they are in its name, service, regular expression or tags.
+        """
         others = 5  # the name, and the four strings that each service query has
         for fields in (
             lambda more: {"name": "q" * (1 + more)},
@@ -221,7 +227,10 @@ class TemplateWritingTests(SynchronousTestCase):
             self.assertIn("10000 characters", self.refusal(**fields(TEMPLATE_CHARACTERS_MAX - others + 1)))
 
     def test_height(self) -> None:
-        """The levels of formulas and of regular expressions are limited."""
+        """
+        A template's formula or regular expression may be nested C{TEMPLATE_HEIGHT_MAX} levels deep, and is refused one
+        level deeper.
+        """
         for field, of_height in (("text", formula_of_height), ("regexp", pattern_of_height)):
             self.put(**{field: of_height(TEMPLATE_HEIGHT_MAX)})
             self.assertIn("300 levels", self.refusal(**{field: of_height(TEMPLATE_HEIGHT_MAX + 1)}))
@@ -257,7 +266,7 @@ class ReadingTests(SynchronousTestCase):
             self.get(self.query_id)
 
     def test_list(self) -> None:
-        """The list of all queries, and a blocking query for it."""
+        """A blocking query for the list of prepared queries returns all of them when one is added."""
         request = DCSpecificRequest(datacenter="dc1", options=QueryOptions(min_query_index=1))
         waiting = self.served.call("PreparedQuery.List", request)
         self.served.put(name="other")
@@ -345,7 +354,10 @@ class ExecutionTests(SynchronousTestCase):
         return sorted(nodes(self.served.run(f"q{self.served.consensus.last_index - 1}")))
 
     def test_health(self) -> None:
-        """Instances that are not critical, only passing ones, or all. Checks can be ignored."""
+        """
+        A query leaves out critical instances by default, also warning ones with C{only_passing}, and none with
+        C{include_all}. A check is ignored only if C{ignore_check_ids} has its ID in the same letter case.
+        """
         self.assertEqual(self.found(), ["n1", "n2", "n4"])
         self.assertEqual(self.found(only_passing=True), ["n1", "n4"])
         self.assertEqual(self.found(include_all=True, only_passing=True), ["n1", "n2", "n3", "n4"])
@@ -360,14 +372,16 @@ class ExecutionTests(SynchronousTestCase):
         self.assertEqual(self.found(tags=("",)), [])
 
     def test_metadata(self) -> None:
-        """An instance needs all required pairs. Letter case matters."""
+        """A query finds only instances that have all of its node and service metadata, in the same letter case."""
         self.assertEqual(self.found(node_meta={"zone": "south"}), ["n2", "n4"])
         self.assertEqual(self.found(node_meta={"zone": "South"}), [])
         self.assertEqual(self.found(service_meta={"build": "1"}), ["n1"])
         self.assertEqual(self.found(service_meta={"build": "1", "x": ""}), [])
 
     def test_asInPlainWords(self) -> None:
-        """For any instances and any query, a simple search has the same result."""
+        """
+        For random instances and queries, C{select} returns the same as a plain check of health, tags and metadata.
+        """
         words = st.sampled_from(["a", "A", "b", ""])
         metadata = st.none() | st.dictionaries(st.sampled_from("kl"), words, max_size=2)
         tags = st.none() | st.lists(words, max_size=2).map(tuple)
@@ -419,7 +433,10 @@ class ExecutionTests(SynchronousTestCase):
         same()
 
     def test_keptSelections(self) -> None:
-        """A selection is cached for the same query and view. Their memory is limited."""
+        """
+        C{Selections} returns a copy of its cached result for the same query and list of instances, and drops entries to
+        stay within its memory budget.
+        """
         selections = Selections(Budget(12_000))
         query, view = ServiceQuery(tags=("a",)), [CheckServiceNode(service=NodeService(tags=("a",)))]
         first = finish(selections.select(query, view))
@@ -449,7 +466,7 @@ class ExecutionTests(SynchronousTestCase):
             self.assertCountEqual(names, [f"n{number}" for number in range(250) if number % 10])
 
     def test_measured(self) -> None:
-        """The duration of queries is measured under Consul's name, whether they are answered at once or not."""
+        """The timer C{PreparedQuery.Execute} counts both a query that is answered locally and one that fails over."""
         self.served.put(name="q")
         self.served.run("q")
         self.served.put(
@@ -468,7 +485,10 @@ class ExecutionTests(SynchronousTestCase):
         self.assertEqual(select(ServiceQuery(tags=("!a",)), bare), bare)
 
     def test_response(self) -> None:
-        """The answer contains the datacenter that answered and the DNS settings."""
+        """
+        A query's response has at most C{limit} instances, or all for a negative limit, with the service, the DNS TTL
+        and the datacenter. An unknown query raises C{QueryNotFound}.
+        """
         self.served.put(name="q", dns=QueryDNSOptions(ttl="10s"))
         response = self.served.run("q", limit=1)
         self.assertEqual(len(response.nodes or ()), 1)
@@ -488,7 +508,7 @@ class ExecutionTests(SynchronousTestCase):
         self.assertGreater(min(first.values()), 60)
 
     def test_connect(self) -> None:
-        """The instances in the mesh, if the prepared query or the request asks for them."""
+        """A query returns the service's proxy instead of its instances if the query or the request has C{connect}."""
         destination = ConnectProxyConfig(destination_service_name="web")
         proxy = NodeService(id="p", service="web-proxy", port=1, kind="connect-proxy", proxy=destination)
         self.served.call("Catalog.Register", RegisterRequest(node="n9", address="10.0.0.9", service=proxy))
@@ -546,18 +566,24 @@ class DistanceTests(SynchronousTestCase):
         self.assertEqual(self.run_near("n3", limit=2), ["n3", "n2"])
 
     def test_itselfFirst(self) -> None:
-        """The client's own node comes first even without a coordinate, but not a node of another datacenter."""
+        """
+        The node that a query names in C{near} comes first even without a coordinate. For a request from another
+        datacenter, the order stays random.
+        """
         for _ in range(5):
             self.assertEqual(self.run_near("n4")[0], "n4")
         firsts = {self.run_near("n4", source=QuerySource(datacenter="dc2"))[0] for _ in range(30)}
         self.assertGreater(len(firsts), 1)
 
     def test_agent(self) -> None:
-        """C{_agent} is the node of the agent that got the request."""
+        """With C{near} set to C{_agent}, the node of the agent that got the request comes first."""
         self.assertEqual(self.run_near("_agent", agent=QuerySource(datacenter="dc1", node="n2"))[0], "n2")
 
     def test_ip(self) -> None:
-        """C{_ip} is the node with the asker's address, if there is one."""
+        """
+        With C{near} set to C{_ip}, the node with the client's address comes first. Without such a node, the order is
+        random.
+        """
         self.assertEqual(self.run_near("_ip", source=QuerySource(ip="10.0.0.2"))[0], "n2")
         for ip in ("10.9.9.9", ""):
             firsts = {self.run_near("_ip", source=QuerySource(ip=ip))[0] for _ in range(30)}
@@ -574,7 +600,10 @@ class FailoverTests(SynchronousTestCase):
         return " ".join(f"@{one.peer}" if one.peer else one.datacenter for one in found)
 
     def test_targets(self) -> None:
-        """First the nearest datacenters, then the named ones, each once. Unknown ones are skipped."""
+        """
+        Failover targets are the nearest datacenters and then the named ones, each once, or else the explicit targets.
+        Unknown datacenters are left out, and the local one too unless the query has skipped it.
+        """
         near = "dc3 dc2 dc4"
         self.assertEqual(self.targets(near, nearest_n=2), "dc3 dc2")
         self.assertEqual(self.targets(near, nearest_n=2, datacenters=("dc2", "dc4", "dc9")), "dc3 dc2 dc4")
@@ -643,7 +672,10 @@ class FailoverTests(SynchronousTestCase):
         self.assertEqual((nodes(response), response.failovers), (["n1"], 1))
 
     def test_forOthers(self) -> None:
-        """A query from another datacenter contains its definition. It runs only here, up to its limit."""
+        """
+        C{PreparedQuery.ExecuteRemote} runs the query that the request contains, and returns local instances up to the
+        limit.
+        """
         served = Querying()
         for number in (1, 2, 3):
             served.instance(number)

@@ -41,7 +41,10 @@ class BrowsingTests(SynchronousTestCase):
 
     @slow
     def test_anyKeys(self) -> None:
-        """For any keys, prefix, limit and rights, the parts together have and count what the token may read."""
+        """
+        For random keys, prefixes, limits and ACL rules, the parts of a folder listing and of a search together agree
+        with the plain list of keys that the token may read.
+        """
         self.patch(browsing, "MATCHES_MAX", 3)
         self.patch(browsing, "GROUP_KEYS", 4)
         for seed in range(150):
@@ -73,7 +76,10 @@ class BrowsingTests(SynchronousTestCase):
             self.assertEqual([row.key for row in rows], matching, seed)
 
     def test_matchingLine(self) -> None:
-        """The line is counted with any line ends, and shortened. The search is no pattern."""
+        """
+        A search in values reports the matching line's number, whatever the line ends, and at most 60 characters on each
+        side. The search ignores letter case and takes C{.*} literally.
+        """
         self.it.kv("set", b"a", f"İİ\r\ntwo\rthree\n{'x' * 99}Größe.*{'y' * 99}\n".encode())
         self.it.kv("set", b"b", b"\xff\r" + "(größe.*)\r\nend".encode())
         self.it.kv("set", b"c", "größer".encode())
@@ -104,7 +110,9 @@ class BrowsingTests(SynchronousTestCase):
         self.assertRaises(BadRequest, end, b"x" * 257)
 
     def test_listPolicy(self) -> None:
-        """Where listing keys needs a permission of its own, these need it too."""
+        """
+        With C{enable_key_list_policy}, C{KVS.Folder} and C{KVS.Search} are denied to a token that may only read keys.
+        """
         rights = token('key_prefix "" { policy = "read" }', key_lists=True)
         self.assertRaises(PermissionDenied, self.read, "KVS.Folder", KeyFolderRequest(limit=1), rights)
         self.assertRaises(PermissionDenied, self.read, "KVS.Search", KeySearchRequest(), rights)

@@ -68,7 +68,7 @@ class PagesTests(SynchronousTestCase):
             self.assertEqual(evaluated(METHODS["KVS.Page"], self.it.store, request, rights.for_response())[0], index)
 
     def test_hidden(self) -> None:
-        """The answer says that rows were left out, as lists do."""
+        """A page is marked as filtered by ACLs only if its prefix covers a key that the token may not read."""
         self.it.kv("set", b"a/1")
         self.it.kv("set", b"b/1")
         reader = token('key_prefix "a/" { policy = "read" }')
@@ -84,7 +84,7 @@ class PagesTests(SynchronousTestCase):
         self.page(token('key_prefix "" { policy = "list" }', key_lists=True))
 
     def test_values(self) -> None:
-        """Values come only on request. A page with large ones ends early."""
+        """A page has values only on request, and then ends early when their size reaches C{PAGE_BYTES_MAX}."""
         for key in (b"a", b"b", b"c"):
             self.it.kv("set", key, b"x" * (PAGE_BYTES_MAX // 2))
         self.assertEqual([entry.value for entry in self.page().entries], [None] * 3)
@@ -92,7 +92,7 @@ class PagesTests(SynchronousTestCase):
         self.assertEqual(([entry.key for entry in page.entries], page.more), ([b"a", b"b"], True))
 
     def test_limit(self) -> None:
-        """0 only counts. Too many are refused."""
+        """A page with the limit 0 has only the count of keys, and a limit of 1001 is refused."""
         self.it.kv("set", b"a")
         self.assertEqual(self.page(limit=0), KeyPage(count=1, more=True))
         with self.assertRaises(BadRequest):

@@ -38,7 +38,10 @@ class ReadableKeysTests(SynchronousTestCase):
             self.store.kv.set(index, DirEntry(key=key))
 
     def test_asEachKey(self) -> None:
-        """Checks of prefixes have the result of a check of each key, also if a prefix ends within a character."""
+        """
+        A long list has exactly the keys that the token may read one by one, and says whether any were hidden, even if
+        the prefix ends within a UTF-8 character.
+        """
         for rules, default in [*[(rules, False) for rules in RULES], ('key "a/0150" { policy = "deny" }', True)]:
             for prefix in b"", b"a/", b"b/01", b"\xc3":
                 present = [key for key in KEYS if key.startswith(prefix)]

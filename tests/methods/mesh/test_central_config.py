@@ -79,7 +79,10 @@ class CentralConfigTests(SynchronousTestCase):
         self.assertEqual((after.index, after.value), (before.index, before.value))
 
     def test_resolved(self) -> None:
-        """An agent gets the central configuration of a service and of its upstreams, also over RPC."""
+        """
+        C{ResolveServiceConfig} returns a service's settings merged from C{proxy-defaults} and C{service-defaults}, and
+        those of its upstreams. The response keeps them when it is encoded and decoded for RPC.
+        """
         self.put("proxy-defaults", "global", Config={"protocol": "http", "x": {"y": ["z"]}})
         limits = {"Defaults": {"Limits": {"MaxConnections": 5}}}
         self.put("service-defaults", "web", Protocol="grpc", UpstreamConfig=limits, Meta={"a": "b"})

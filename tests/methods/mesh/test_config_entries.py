@@ -33,7 +33,9 @@ class LongWriteTests(SynchronousTestCase):
         return self.served.store.config_entries.get("service-intentions", "web")
 
     def test_slices(self) -> None:
-        """An entry is proposed after its last slice. A shorter later one is proposed before it."""
+        """
+        A large config entry is prepared over several turns, and a small one that is sent later is written before it.
+        """
         long = self.served.call("ConfigEntry.Apply", intentions("allow", 5 * STEP_ELEMENTS))
         self.assertNoResult(long)
         short = self.served.call("ConfigEntry.Apply", intentions("deny", 1))
@@ -55,7 +57,7 @@ class LongWriteTests(SynchronousTestCase):
         self.assertEqual(len(self.served.consensus.proposed), 1)
 
     def test_refused(self) -> None:
-        """A mistake is reported, and nothing is proposed."""
+        """A large config entry with an invalid action fails with C{InvalidRequest}, and nothing is proposed."""
         answer = self.served.call("ConfigEntry.Apply", intentions("perhaps", 2 * STEP_ELEMENTS))
         self.served.clock.pump([0.001] * 10)
         self.failureResultOf(answer, InvalidRequest)

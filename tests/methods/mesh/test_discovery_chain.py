@@ -63,7 +63,10 @@ class DiscoveryChainTests(SynchronousTestCase):
         self.assertTrue(self.successResultOf(waiting).value[0].targets["new.default.default.dc1"].external)
 
     def test_kept(self) -> None:
-        """Equal requests share one chain until one of its config entries changes."""
+        """
+        A discovery chain stays cached when an unrelated config entry is written, and is compiled again with the new
+        trust domain when the CA's cluster ID changes.
+        """
         first = self.ask("web")
         self.put("service-defaults", "other")
         again = self.ask("web")
@@ -74,7 +77,7 @@ class DiscoveryChainTests(SynchronousTestCase):
         self.assertEqual(name, "web.default.dc1.internal.5678.consul")
 
     def test_refused(self) -> None:
-        """Without a name, and where there is no mesh."""
+        """A request for a discovery chain is refused without a service name, and when the service mesh is disabled."""
         self.assertRaises(InvalidRequest, self.ask, "")
         door = Door(self.served.context, disable_feature(METHODS, "connect", ConnectDisabled))
         request = DiscoveryChainRequest(datacenter="dc1", name="web")

@@ -68,13 +68,13 @@ class EntryValueTests(SynchronousTestCase):
         self.assertEqual(stored["Defaults"]["MaxConnections"], 2**32 - 1)
 
     def test_otherNumbers(self) -> None:
-        """Another number is refused if it exceeds the bits of its field in Consul."""
+        """A status code that does not fit into 32 bits is refused, and the largest one that fits is accepted."""
         for number, result in ((2**32, "out of range"), (2**32 - 1, "true")):
             rule = {"Filters": {"RetryFilter": {"RetryOnStatusCodes": [number]}}}
             self.assertIn(result, self.write("http-route", {"Rules": [rule]}))
 
     def test_wideNumbers(self) -> None:
-        """Ring sizes and hashes have 64 bits."""
+        """A resolver is accepted with ring sizes and a hash that need more than 32 bits."""
         ring = {"Policy": "ring_hash", "RingHashConfig": {"MinimumRingSize": 2**32, "MaximumRingSize": 2**32}}
         self.assertEqual(self.write("service-resolver", {"LoadBalancer": ring, "Hash": 2**40}), "true")
 

@@ -36,7 +36,9 @@ class EntryTests(SynchronousTestCase):
         self.assertIn('"db" has SNI but no CAFile', warning)
 
     def test_tlsLimitsForSomePorts(self):
-        """A gateway's limits of TLS have no warning if one of its listeners uses TLS."""
+        """
+        An ingress or API gateway with a minimum TLS version gets no warning if at least one of its listeners uses TLS.
+        """
         plain, limits = {"Port": 80, "Services": [{"Name": "a"}]}, {"TLSMinVersion": "TLSv1_3"}
         listeners = [plain, plain | {"Port": 443, "TLS": {"Enabled": True}}]
         ingress = {"Kind": "ingress-gateway", "Name": "in", "TLS": limits, "Listeners": listeners}
@@ -70,11 +72,11 @@ class EntryTests(SynchronousTestCase):
             self.assertIn("should only contain one of", str(error))
 
     def test_limit(self):
-        """An entry has a limited number of warnings."""
+        """An entry with 50 faulty matches gets only C{WARNINGS_MAX} warnings."""
         self.assertEqual(len(warnings_of(route(*[{"Path": {"Match": "regex"}}] * 50))), WARNINGS_MAX)
 
     def test_steps(self):
-        """Each service of a gateway is a step, also if none has a warning."""
+        """The search for warnings yields once for each service of a gateway, even if none has a warning."""
         entry = entry_from(gateway(*[{"Name": f"s{number}"} for number in range(50)]))
         self.assertEqual(len([*entry_warnings(entry)]), 50)
 

@@ -24,13 +24,16 @@ class ExportsTests(EndpointTestCase):
         return APPLY.redirect(ConfigEntryRequest(datacenter=datacenter, entry=EXPORTS), self.server).datacenter
 
     def test_rule(self):
-        """Only a request for a secondary does not go to the primary."""
+        """
+        At a secondary datacenter, a write of C{exported-services} has the rule C{PRIMARY} if it is addressed to the
+        primary, and is an ordinary write otherwise.
+        """
         self.server.primary = "dc0"
         requests = [ConfigEntryRequest(datacenter=name, entry=EXPORTS) for name in ("dc0", "dc2", "")]
         self.assertEqual([APPLY.rule_of(one, self.server) for one in requests], [Rule.PRIMARY, Rule.WRITE, Rule.WRITE])
 
     def test_noExports(self):
-        """The leader of a secondary without exports refuses it."""
+        """The leader of a secondary datacenter that has no exports refuses a write of C{exported-services}."""
         self.assertRaises(InvalidRequest, self.redirected)
 
     def test_otherSecondary(self):
@@ -38,12 +41,18 @@ class ExportsTests(EndpointTestCase):
         self.assertEqual(self.redirected("dc2"), "dc2")
 
     def test_follower(self):
-        """A follower may lag, so it leaves the decision to its leader, which the name tells that it is a secondary."""
+        """
+        A follower in a secondary datacenter does not refuse a write of C{exported-services}, but addresses it to its
+        own datacenter, for its leader to decide.
+        """
         self.server.status = self.server.status._replace(is_leader=False)
         self.assertEqual(self.redirected(), "dc1")
 
     def test_newExport(self):
-        """Only the primary accepts a new export."""
+        """
+        A new export is accepted in a request without a datacenter, and refused in one that is addressed to C{dc1}, as
+        requests for a secondary datacenter are.
+        """
         self.assertEqual(self.call("ConfigEntry.Apply", entry=EXPORTS).entry.services, EXPORTS.services)
         self.assertRefused("except to remove", self.call, "ConfigEntry.Apply", datacenter="dc1", entry=EXPORTS)
 
@@ -58,6 +67,6 @@ class ExportsTests(EndpointTestCase):
         self.assertEqual(self.call("ConfigEntry.Validate", entry=EXPORTS), "dc1")
 
     def test_validateWithOthers(self):
-        """The validation refuses an entry that the other entries do not allow."""
+        """C{ConfigEntry.Validate} refuses a splitter for a service whose protocol does not allow splitting."""
         splitter = entry_from({"Kind": "service-splitter", "Name": "web", "Splits": [{"Weight": 100}]})
         self.assertRefused("protocol", self.call, "ConfigEntry.Validate", entry=splitter)

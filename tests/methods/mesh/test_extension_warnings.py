@@ -66,7 +66,10 @@ class ProtocolTests(SynchronousTestCase):
         self.assertEqual(warnings_of(service(*others)) + warnings_of(proxy_defaults("tcp", lua())), [])
 
     def test_covered(self):
-        """Only an inbound extension of the same name covers the service's protocol."""
+        """
+        A required filter for another protocol gets no warning only if an inbound extension of the same name is there
+        for the service's protocol.
+        """
         self.assertEqual(warnings_of(service(wasm("http"), wasm("tcp"))), [])
         self.assertEqual(len(warnings_of(service(wasm("http"), wasm("tcp", "outbound")))), 1)
         self.assertEqual(len(warnings_of(service(lua(), wasm("tcp")))), 1)
@@ -101,7 +104,10 @@ class WriteTests(SynchronousTestCase):
         self.assertFalse(self.warns(service(lua())))
 
     def test_laterChange(self):
-        """The doctor notices that C{proxy-defaults} have got another protocol."""
+        """
+        The doctor reports a service with a required Lua filter while C{proxy-defaults} sets the protocol C{tcp}, but
+        not while it sets C{http}.
+        """
         self.warns(service(lua()))
         for protocol, count in (("http", 0), ("tcp", 1)):
             self.warns(proxy_defaults(protocol))
@@ -139,6 +145,6 @@ class ArgumentTests(SynchronousTestCase):
         self.assertIn("two spellings", self.warning(ListenerType="inbound", listener_type="outbound"))
 
     def test_freeKeys(self):
-        """The keys of maps such as C{Attributes} are not arguments."""
+        """An arbitrary key in the map C{Attributes} causes no warning about an unknown argument."""
         log = extension("otel-access-logging", config={**GRPC, "attributes": {"team": "shop"}})
         self.assertEqual(warnings_of(service(log)), [])

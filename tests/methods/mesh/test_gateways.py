@@ -51,7 +51,10 @@ class ReachableTests(SynchronousTestCase):
         return [one.service_id for one in nodes]
 
     def test_reachable(self) -> None:
-        """Proxies of a service and its native instances, whatever the case of its name and their tags."""
+        """
+        A read with C{connect} returns a service's proxies and native instances, ignoring letter case and requested
+        tags. A proxy that gets another destination is no longer returned.
+        """
         self.mesh.register("n2", proxy("p", "WEB"))
         self.mesh.register("n1", native("w", "web"))
         self.mesh.register("n1", proxy("d", "db"))
@@ -62,7 +65,10 @@ class ReachableTests(SynchronousTestCase):
         self.assertEqual(self.ids(), ["w"])
 
     def test_passing(self) -> None:
-        """The checks of the proxy count, not those of its service."""
+        """
+        A read of passing mesh instances leaves out a proxy when its own check is critical, but not when its service's
+        is.
+        """
         self.mesh.register("n1", NodeService(id="w", service="web"))
         self.mesh.register("n1", proxy("p", "web"))
         request = asked(connect=True, must_be_passing=True)
@@ -82,7 +88,10 @@ class ReachableTests(SynchronousTestCase):
         self.assertEqual(self.mesh.call("Catalog.GatewayServices", asked("gw")).value, [])
 
     def test_refusals(self) -> None:
-        """A registration that breaks a rule is refused before it is proposed; so is one from a peer."""
+        """
+        The registration of a proxy without a destination, or of a service with a peer's name, is refused before it is
+        proposed.
+        """
         self.assertRaises(InvalidRequest, self.mesh.register, "n1", proxy("p", ""))
         error = self.assertRaises(InvalidRequest, self.mesh.register, "n1", NodeService(service="w", peer_name="east"))
         self.assertEqual(str(error), "cannot register requests with PeerName in them")
@@ -264,7 +273,10 @@ class ManualAddressTests(SynchronousTestCase):
         self.assertEqual(len(self.mesh.consensus.proposed), proposed)
 
     def test_refusals(self) -> None:
-        """Too many, and what is no IPv4 address."""
+        """
+        Assigning more than eight manual virtual IPs, or text that is no IPv4 address, is refused. An IPv4-mapped IPv6
+        address is accepted.
+        """
         error = self.assertRaises(InvalidRequest, self.assign, "web", *["10.0.0.1"] * 9)
         self.assertEqual(str(error), "cannot associate more than 8 manual virtual IPs with the same service")
         for text, shown in (
@@ -278,7 +290,10 @@ class ManualAddressTests(SynchronousTestCase):
         self.assertEqual(self.assign("web", "::ffff:10.0.0.1"), RESPONSE(found=True))
 
     def test_told(self) -> None:
-        """A service keeps its virtual address. A blocking query for it is answered when the address is removed."""
+        """
+        C{VirtualIPForService} returns the automatic address even after a manual one is assigned. A blocking query for
+        it returns when the service is deregistered, but not when another is registered.
+        """
         self.assign("web", "10.0.0.1")
         found = self.mesh.call("Catalog.VirtualIPForService", asked())
         self.assertEqual(found.value, "240.0.0.1")

@@ -83,7 +83,10 @@ class ResultTests(SynchronousTestCase):
     """What is listed."""
 
     def test_default_allow(self) -> None:
-        """All services, also those that are only a config entry, but no proxy and not the service itself."""
+        """
+        If intentions allow by default, the upstreams are all services, including those with only a proxy or a config
+        entry, but no proxy, not C{consul} and not the asking service.
+        """
         cluster = Cluster("allow")
         cluster.add("web", "db", "consul")
         cluster.register("n1", proxy("p", "api"))
@@ -99,7 +102,10 @@ class ResultTests(SynchronousTestCase):
             self.assertEqual(cluster.names(), [owner])
 
     def test_owner_without_proxy(self) -> None:
-        """A spelling without a proxy keeps its address by an instance, a config entry or a terminating gateway."""
+        """
+        When C{db} loses its proxy, it is still listed instead of C{DB} if it has an instance, a config entry or a
+        terminating gateway.
+        """
         clusters = [Cluster("allow") for _ in range(3)]
         for cluster in clusters:
             cluster.register("n1", proxy("p", "db"))
@@ -113,7 +119,10 @@ class ResultTests(SynchronousTestCase):
             self.assertEqual(cluster.names(), ["db"])
 
     def test_entry_of_other_spelling(self) -> None:
-        """A config entry keeps the address only for its own spelling."""
+        """
+        When C{db} loses its proxy and its instance, C{DB} is listed instead, although C{DB} has a config entry whose
+        name differs from C{db} only in letter case.
+        """
         cluster = Cluster("allow")
         cluster.register("n1", proxy("p", "db"))
         cluster.add("db")
@@ -133,7 +142,10 @@ class ResultTests(SynchronousTestCase):
         self.assertEqual(cluster.names(), ["db"])
 
     def test_default_intention_policy(self) -> None:
-        """The server's setting counts before the default of ACLs; the caller has no say."""
+        """
+        The list of upstreams follows the server's default intention policy, or else the default policy of ACLs. The
+        request's own C{default_allow} is ignored.
+        """
         for acls, policy, expected in ("allow", "deny", []), ("deny", "allow", ["db"]), ("deny", "", []):
             cluster = Cluster(acls)
             cluster.context.agent = AgentContext(intention_policy=policy)
@@ -142,7 +154,10 @@ class ResultTests(SynchronousTestCase):
             self.assertEqual(names_in(cluster.call(SERVICES, request)), expected)
 
     def test_permissions_and_peers(self) -> None:
-        """L7 permissions may allow some request. The intention of a peer's service of that name does not count."""
+        """
+        A service whose intention has HTTP permissions is an upstream. A service whose intention allows only a peer's
+        service of the same name is not.
+        """
         cluster = Cluster("deny")
         cluster.put("service-defaults", "api", Protocol="http")
         permission = {"Action": "allow", "HTTP": {"PathExact": "/"}}
@@ -162,14 +177,14 @@ class ResultTests(SynchronousTestCase):
         self.assertEqual(cluster.names(DESTINATIONS), ["bank", "mail"])
 
     def test_long_list(self) -> None:
-        """A list of several steps is complete."""
+        """A list of 1,100 upstreams, which takes several steps to build, is complete."""
         cluster, names = Cluster("allow"), [f"s{number:04}" for number in range(1100)]
         for name in names:
             cluster.commit(Command.REGISTER, RegisterRequest(node="n", service=NodeService(id=name, service=name)))
         self.assertEqual(cluster.names(), names)
 
     def test_no_name(self) -> None:
-        """The source is required."""
+        """A request for upstreams without a service name is refused."""
         self.assertRaises(InvalidRequest, Cluster("allow").ask, source="")
 
     def test_tokens(self) -> None:
@@ -218,7 +233,10 @@ class WakingTests(SynchronousTestCase):
     """Blocking queries."""
 
     def test_not_by_instances(self) -> None:
-        """If everything may be reached, only a new or a removed name wakes the query."""
+        """
+        If intentions allow by default, a blocking query for upstreams returns when a service name appears or
+        disappears, but not for other changes of instances, checks or config entries.
+        """
         cluster = Cluster("allow")
         cluster.add("db")
         cluster.register("n1", proxy("p", "db"))
@@ -245,7 +263,10 @@ class WakingTests(SynchronousTestCase):
         self.assertEqual(names_in(self.successResultOf(waiting)), ["db"])
 
     def test_by_renaming(self) -> None:
-        """When nothing has the first spelling any more, the query returns the one that is in the mesh."""
+        """
+        A blocking query for upstreams returns C{DB} once both the proxy and the instance of C{db} are deregistered, in
+        either order.
+        """
         for order in ("p", "db"), ("db", "p"):
             cluster = Cluster("allow")
             for node, name in ("n1", "db"), ("n2", "DB"):
@@ -271,7 +292,10 @@ class WakingTests(SynchronousTestCase):
         self.assertEqual(names_in(self.successResultOf(waiting)), [])
 
     def test_destination(self) -> None:
-        """A name moves between the lists with its entry and its instances."""
+        """
+        A name moves from the list of services to the list of destinations when its config entry gets a C{Destination},
+        and is a service again when an instance is registered. Blocking queries return each change.
+        """
         cluster = Cluster("deny")
         cluster.intend("bank", {"web": "allow"})
         waiting = cluster.wait(), cluster.wait(DESTINATIONS)
@@ -299,7 +323,10 @@ class WakingTests(SynchronousTestCase):
         self.assertNoResult(own)
 
     def test_gateways(self) -> None:
-        """The gateways of a destination change with its entry and theirs, not with other entries."""
+        """
+        A blocking query for a name's terminating gateways returns when that name becomes a destination, but not when an
+        unrelated config entry is written.
+        """
         cluster = Cluster("allow")
         cluster.register("n1", NodeService(id="out", service="out", kind="terminating-gateway", port=8443))
         cluster.put("terminating-gateway", "out", Services=[{"Name": "*"}])

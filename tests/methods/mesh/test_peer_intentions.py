@@ -28,7 +28,10 @@ class StoredSourceTests(EndpointTestCase):
         return self.call("Intention.Apply", authorizer, op=op, intention=intention)
 
     def test_peer_first(self):
-        """A write that would be applied to the peer's source is refused, and the error names the config entry."""
+        """
+        A write of an intention is refused if a peer's source with the same name comes first in the stored entry. The
+        error names the config entry.
+        """
         for op, peers in (("upsert", ["east"]), ("upsert", ["east", ""]), ("delete", ["east", ""])):
             for source, destination in (("web", "db"), ("*", "db"), ("web", "DB")):
                 self.allow(source, *peers)
@@ -36,7 +39,10 @@ class StoredSourceTests(EndpointTestCase):
                 self.assertIn('service-intentions config entry "db"', str(error))
 
     def test_harmless(self):
-        """A write is applied if the local source comes first, or has another name."""
+        """
+        A write of an intention changes only the local source, not the peer's, if the local one comes first or the
+        name's letter case differs.
+        """
         for op, source, action in (("upsert", "web", "deny"), ("delete", "web", None), ("upsert", "WEB", "deny")):
             self.allow("web", "", "east")
             self.served.write(Command.INTENTION, self.prepare(op, source))
@@ -67,7 +73,7 @@ class StoredSourceTests(EndpointTestCase):
         self.assertIsInstance(self.prepare("delete"), NoCommit)
 
     def test_permission_first(self):
-        """A token without permission does not learn the peer's name."""
+        """A token without permission gets C{PermissionDenied}, not the error about the peer's source."""
         self.allow("web", "east", "")
         for op in ("upsert", "delete"):
             self.assertRaises(PermissionDenied, self.prepare, op, authorizer=permitted())

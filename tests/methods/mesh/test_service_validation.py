@@ -49,13 +49,16 @@ class ServiceRulesTests(SynchronousTestCase):
     """All broken rules are reported together."""
 
     def test_ordinary(self) -> None:
-        """Services outside the mesh, and unknown kinds, may be anything."""
+        """A plain service, a service of an unknown kind and a complete proxy break no rule."""
         self.assertEqual(problems(NodeService(id="web", service="web")), [])
         self.assertEqual(problems(NodeService(service="t", kind="teapot")), [])
         self.assertEqual(problems(PROXY), [])
 
     def test_proxy(self) -> None:
-        """A proxy needs a port and a destination service, and cannot be native."""
+        """
+        A proxy needs a port or a socket path, and a destination that is no wildcard. A proxy cannot be native, and its
+        directory for the metrics socket has at most 70 characters.
+        """
         self.assertEqual(
             problems(NodeService(kind="connect-proxy", connect=ServiceConnect(native=True))),
             [
@@ -94,7 +97,7 @@ class ServiceRulesTests(SynchronousTestCase):
             self.assertEqual(problems(NodeService(service="web", port=port, ports=(HTTP, METRICS))), wanted)
 
     def test_portsInMesh(self) -> None:
-        """The mesh has one port for each service."""
+        """Named ports are refused for a proxy, a native service and a service with a sidecar."""
         wanted = ["Ports cannot be set for a proxy, a gateway or a service in the mesh. Use Port"]
         for service in (
             PROXY,
@@ -136,7 +139,9 @@ class ServiceRulesTests(SynchronousTestCase):
             self.assertEqual(with_upstreams(replace(UPSTREAM, **changes)), [problem] if problem else [], changes)
 
     def test_upstreamsTwice(self) -> None:
-        """Upstreams differ in what they reach and in where they listen."""
+        """
+        Two upstreams of a proxy are refused if they have the same destination, or listen at the same address or socket.
+        """
         key = '[type="", name="db", partition="", namespace="", peer="", datacenter=""]'
         self.assertEqual(
             with_upstreams(UPSTREAM, replace(UPSTREAM, local_bind_port=9001)),
@@ -171,7 +176,10 @@ class ServiceRulesTests(SynchronousTestCase):
         )
 
     def test_gateway(self) -> None:
-        """A gateway has no destination service. Only two kinds need no port."""
+        """
+        A gateway needs a port unless it is an ingress or API gateway, and must have neither a sidecar nor the settings
+        of a sidecar proxy.
+        """
         for kind in GATEWAYS:
             portless = [] if kind in ("ingress-gateway", "api-gateway") else [f"Port must be non-zero for a {kind}"]
             self.assertEqual(problems(NodeService(kind=kind)), portless)
@@ -199,7 +207,7 @@ class ServiceRulesTests(SynchronousTestCase):
         )
 
     def test_sidecar(self) -> None:
-        """A nested sidecar has no id, and none nested in itself."""
+        """A sidecar definition is refused if it has an ID or a sidecar of its own."""
         nested = ServiceDefinition(id="s", connect=ServiceConnect(sidecar_service=ServiceDefinition()))
         self.assertEqual(
             problems(NodeService(port=1, connect=ServiceConnect(sidecar_service=nested))),
@@ -210,7 +218,7 @@ class ServiceRulesTests(SynchronousTestCase):
         )
 
     def test_locality(self) -> None:
-        """A zone is in a region."""
+        """A zone is refused without a region, and accepted with one."""
         self.assertEqual(problems(NodeService(locality=Locality(zone="a"))), ["zone cannot be set without region"])
         self.assertEqual(problems(NodeService(locality=Locality(region="eu", zone="a"))), [])
 
@@ -219,7 +227,10 @@ class NameTests(SynchronousTestCase):
     """Names that DNS supports."""
 
     def test_names(self) -> None:
-        """Other characters than letters, digits and dashes, and more than 63 of them, get a warning."""
+        """
+        A service name gets a warning about DNS if it has characters other than ASCII letters, digits and dashes, or
+        more than 63 characters.
+        """
         for name in ("web", "Web-2", "-", "x" * 63):
             self.assertEqual(dns_name_warning(name), "")
         for name in ("a_b", "a.b", "a b", "caf\xe9", "a/b", "a\n"):

@@ -77,11 +77,14 @@ class RuleTests(SynchronousTestCase):
         return [(one.problem, one.cause) for one in found]
 
     def test_healthy(self) -> None:
-        """At the limits, nothing is wrong."""
+        """Reports whose disk, clock and certificate values are just within the limits give no finding."""
         self.assertEqual(self.judged(HEALTHY), [])
 
     def test_disk(self) -> None:
-        """A disk is nearly full if little of it and few bytes are free. A few slow syncs are not enough."""
+        """
+        A disk is reported as nearly full only if both its free share and its free bytes are small. A disk is reported
+        as slow after three slow syncs, but not after two.
+        """
         self.assertEqual(
             self.found(disk_free=GIB // 2),
             [("full-disk", "The disk of s1 is nearly full: 512 MiB of 100.0 GiB are free.")],
@@ -110,7 +113,7 @@ class RuleTests(SynchronousTestCase):
             self.assertEqual([len(self.found(certificates=(life,))) for life in lives], [1, 0], name)
 
     def test_clocks(self) -> None:
-        """The middle clock counts as right."""
+        """The server whose clock differs from the median clock is the one reported for clock skew."""
         clocks = {"s1": 0, "s2": -60 * SECOND, "s3": -60 * SECOND}
         self.assertEqual(
             self.judged(replace(HEALTHY, clocks=clocks)),
@@ -126,7 +129,10 @@ class RuleTests(SynchronousTestCase):
         self.assertEqual([problem for problem, _ in found], ["clock-skew"])
 
     def test_isolated(self) -> None:
-        """A server that reaches no other datacenter is one finding. One failed datacenter is not blamed on it."""
+        """
+        A server that reaches no other datacenter is reported as C{isolated-from-wan}. If it reaches one of two, the
+        other is reported as C{failed-datacenter} instead.
+        """
         dc2, dc3 = (ProbeResult(name="datacenter", subject=name, state="failed") for name in ("dc2", "dc3"))
         ((problem, cause),) = self.found(probes=(dc2, dc3), failed_datacenters=("dc2",))
         self.assertEqual((problem, "from s1: requests for dc2, dc3" in cause), ("isolated-from-wan", True))
@@ -134,7 +140,10 @@ class RuleTests(SynchronousTestCase):
         self.assertEqual(problem, "failed-datacenter")
 
     def test_connections(self) -> None:
-        """Long lists of members are shortened."""
+        """
+        A closed port and unanswered gossip pings are each a finding. Of eight silent members, the text names five and
+        counts the rest.
+        """
         port = ClosedPort(node="s2", address="10.0.0.2:8300", purpose="server RPC", error="connection refused")
         ((problem, cause),) = self.found(closed=(port,))
         self.assertEqual(problem, "closed-port")
@@ -144,7 +153,10 @@ class RuleTests(SynchronousTestCase):
         self.assertIn("n0, n1, n2, n3, n4 and 3 more: the last 3 gossip pings", cause)
 
     def test_otherTransport(self) -> None:
-        """UDP is not blamed if gossip may not use it."""
+        """
+        Unanswered pings are reported as blocked UDP with the default gossip transport, and as blocked gossip, without a
+        word about UDP, with the transport C{tls}.
+        """
         for transport, expected in (("twisted", "blocked-udp"), ("tls", "blocked-gossip")):
             ((problem, cause),) = self.found(unanswered={"c1": 3}, lan_transport=transport)
             self.assertEqual((problem, "UDP" in cause), (expected, transport == "twisted"))
@@ -168,19 +180,22 @@ class RuleTests(SynchronousTestCase):
             self.assertIn(text, cause)
 
     def test_onlyInGroup(self) -> None:
-        """A voter that gossip does not know is missed, too."""
+        """A Raft voter that is not a member of the gossip pool is reported as C{server-down}."""
         ((problem, cause),) = self.judged(replace(HEALTHY, reports=HEALTHY.reports[:2], servers=HEALTHY.servers[:2]))
         self.assertEqual(problem, "server-down")
         self.assertIn("Server 10.0.0.3:8300 is in the Raft group, but not a member", cause)
 
     def test_dismissed(self) -> None:
-        """A removed server is not missed if any server has learned that it is no longer needed."""
+        """A removed server is a finding, unless it is also recorded as dismissed."""
         lost = LostServer(node="s4", id="s4", address="10.0.0.4:8300", failed_at=pack_time(1), removed_at=pack_time(2))
         self.assertEqual([problem for problem, _ in self.found(lost_servers=(lost,))], ["removed-server"])
         self.assertEqual(self.found(lost_servers=(lost, replace(lost, dismissed=True))), [])
 
     def test_lagging(self) -> None:
-        """A server lags if it is far behind, and autopilot has found it unhealthy for a while."""
+        """
+        A server is reported as lagging, and lowers the failure tolerance, only if it is more than 250 entries behind
+        and autopilot calls it unhealthy.
+        """
         for unhealthy, index, expected in ((True, 251, ["lagging-server"]), (True, 250, []), (False, 9000, [])):
             group = [GroupMember(id=name, address=at, voter=True) for name, at in zip(NAMES, VOTERS, strict=True)]
             group[2] = replace(group[2], unhealthy=unhealthy)
@@ -232,7 +247,10 @@ class RuleTests(SynchronousTestCase):
         self.assertEqual([problem for problem, _ in found], ["lost-quorum"])
 
     def test_partial(self) -> None:
-        """A server of Consul has no clock here. Its mesh's root certificate is judged by the clock of the agent."""
+        """
+        A partial report without a time, as from a server of Consul, gives no finding. The expiry of the mesh root in
+        such a report is judged by the agent's clock.
+        """
         root = CertificateLife(name=MESH_ROOT, begins=0, ends=1010 * DAY)
         consul = AgentReport(node="s2", address=VOTERS[1], leader=VOTERS[1], voters=VOTERS, partial=True)
         self.assertEqual(self.judged(replace(HEALTHY, reports=(HEALTHY.reports[0], consul, HEALTHY.reports[2]))), [])
@@ -248,7 +266,10 @@ class RuleTests(SynchronousTestCase):
         self.assertEqual((problem, cause[-18:]), ("unexamined-server", "Permission denied."))
 
     def test_undecidedBackup(self) -> None:
-        """Backups count as checked only with a result."""
+        """
+        The diagnosis lists backups as checked if their job has succeeded, and as not checked, with the reason, while it
+        waits or retries.
+        """
         for state, reason in ((OK, None), (WAITING, "no result yet"), (RETRYING, "will be repeated: EOF")):
             job = JobStatus(name="backup", area="backups", state=state, last_error="EOF")
             reports = (replace(HEALTHY.reports[0], jobs=(job,)), *HEALTHY.reports[1:])
@@ -265,7 +286,10 @@ class RuleTests(SynchronousTestCase):
             self.assertEqual([problem for problem, _ in found], expected)
 
     def test_noToken(self) -> None:
-        """An agent without a token is told how to get one."""
+        """
+        The advice for an agent that is denied as anonymous is the command that creates a token. An agent that has a
+        token gets different advice.
+        """
         for who, action in (
             ("anonymous token", "acl token create -node-identity s1:dc1"),
             ("token with", "Give the agent's"),
@@ -277,7 +301,10 @@ class RuleTests(SynchronousTestCase):
             self.assertIn(action, found.action)
 
     def test_noLeader(self) -> None:
-        """Without a leader, it matters how many voting servers answer."""
+        """
+        A server without a leader is reported as C{no-leader} while the voters answer, as C{lost-quorum} when two of
+        three do not, and as C{no-cluster} when there are no voters.
+        """
         leaderless = [replace(report, leader="") for report in HEALTHY.reports]
         ((problem, _),) = self.judged(replace(HEALTHY, reports=tuple(leaderless)))
         self.assertEqual(problem, "no-leader")
@@ -295,7 +322,10 @@ class RuleTests(SynchronousTestCase):
         self.assertEqual(problem, "no-cluster")
 
     def test_noServers(self) -> None:
-        """A client agent that knows no server, or reaches none."""
+        """
+        A client agent that knows no server gets the finding C{no-servers}. If it knows a server that it cannot reach,
+        the cause names that server and the error.
+        """
         client = AgentReport(node="c1")
         ((problem, cause),) = self.judged(Examination(reports=(client,)))
         self.assertEqual((problem, cause), ("no-servers", "c1 reaches no server, and knows none."))
@@ -322,7 +352,10 @@ class RuleTests(SynchronousTestCase):
             self.assertEqual("the RPC port is blocked" in text, is_blocked, text)
 
     def test_withoutGossip(self) -> None:
-        """Gossip is blamed for a failed server that follows the leader, unless it was dismissed or removed."""
+        """
+        A server that gossip calls failed but that still reports gets the finding C{failed-node}, unless it was
+        dismissed or removed.
+        """
         lost = LostServer(node="s3", id="s3", address=VOTERS[2], failed_at=pack_time(1))
         for server, is_blamed in (
             (lost, True),
@@ -332,7 +365,7 @@ class RuleTests(SynchronousTestCase):
             self.assertEqual("failed-node" in dict(self.found(lost_servers=(server,))), is_blamed, server)
 
     def test_failedServer(self) -> None:
-        """Gossip is not blamed for a failed server that does not respond."""
+        """A failed server that does not respond gets only the finding C{server-down}, without further consequences."""
         lost = LostServer(node="s3", id="s3", address=VOTERS[2], failed_at=pack_time(1))
         reports = tuple([replace(report, lost_servers=(lost,)) for report in HEALTHY.reports[:2]])
         silent = SilentServer(node="s3", address=VOTERS[2], error="EOF")
@@ -354,7 +387,10 @@ class SeparateClustersTests(SynchronousTestCase):
             self.assertEqual(found.action == WAY_OUT, loses_data, alive)
 
     def test_sharedNames(self) -> None:
-        """Their shared name is no second finding. That of another datacenter is one, with only its servers."""
+        """
+        Separate clusters that share the local datacenter's name give no finding about names. Two clusters that share
+        another datacenter's name give one, which lists only their servers.
+        """
         servers = {"s1": "dc1", "s2": "dc1", "a": "dc2", "b": "dc2"}
         clusters = tuple([NamedCluster(datacenter=datacenter, servers=(name,)) for name, datacenter in servers.items()])
         (found,) = check_datacenter_names(self.examination(same_named=clusters), "dc1")

@@ -34,7 +34,10 @@ class KeyringTests(SynchronousTestCase):
         return responses
 
     def test_rotation(self) -> None:
-        """Keys change on all members of both pools, which continue to work."""
+        """
+        Installing, using and removing a gossip key succeeds on all members of the WAN and the LAN pool, which then list
+        only the new key. A local or forwarded listing covers one pool.
+        """
         pool = Gossiping("abc", key=OLD, wan=True)
         for operation, key in (("install", NEW_TEXT), ("use", NEW_TEXT), ("remove", OLD_TEXT)):
             answers = self.ask(pool, operation, key)
@@ -47,7 +50,7 @@ class KeyringTests(SynchronousTestCase):
         self.assertEqual([one.error for one in self.ask(pool, "list", relay_factor=2)], ["", ""])
 
     def test_plainPool(self) -> None:
-        """Without encryption every member refuses, each in its own words."""
+        """Without gossip encryption, each keyring operation fails, with an error message from every member."""
         pool = Gossiping("ab")
         for operation, said in (
             ("list", "Keyring is empty (encryption not enabled)"),
@@ -75,7 +78,10 @@ class KeyringTests(SynchronousTestCase):
         self.assertEqual(lan.error, "")
 
     def test_silentMember(self) -> None:
-        """A member that does not answer is missed when the query's time is over."""
+        """
+        A listing of keys waits for an unreachable member until its timeout, and then reports that two of three nodes
+        answered.
+        """
         pool = Gossiping("abc", key=OLD)
         pool.wire.cut("c", "ab")
         asked = pool["a"].call("Internal.KeyringOperation", KeyringRequest(operation="list"))
@@ -132,7 +138,10 @@ class KeyringTests(SynchronousTestCase):
         self.failureResultOf(failing, NoPathToDatacenter)
 
     def test_refused(self) -> None:
-        """Operations that there are not, or not so, and a server without a pool."""
+        """
+        A keyring request is invalid if it installs a key only locally, has an unknown operation, or has a relay factor
+        of 256. A server without a gossip pool raises C{Unavailable}.
+        """
         served = Served()
         for error, request in (
             (InvalidRequest, KeyringRequest(operation="install", local_only=True)),

@@ -30,6 +30,7 @@ def failing(name):
 
 class VerdictTests(SynchronousTestCase):
     def test_healthy(self):
+        """Three servers whose probes all succeed get the verdict "healthy" and a failure tolerance of one."""
         found = diagnosis()
         self.assertEqual((found.verdict, found.summary.failure_tolerance), ("healthy", 1))
 
@@ -41,7 +42,10 @@ class VerdictTests(SynchronousTestCase):
             self.assertRegex(finding.cause, "s2: no luck")
 
     def test_tolerance(self):
-        """No server may fail if one cannot store entries, or if nothing is committed."""
+        """
+        The failure tolerance is 0 if one server cannot store entries or has a full disk, or if the commit probe fails
+        everywhere.
+        """
         for changes in (
             {"s2": failing("store")},
             {"s2": {"disk_full": True}},
@@ -50,7 +54,10 @@ class VerdictTests(SynchronousTestCase):
             self.assertEqual(diagnosis(**changes).summary.failure_tolerance, 0, changes)
 
     def test_leaderOfConsul(self):
-        """What cannot be tried is no finding, but the datacenter is not called healthy."""
+        """
+        With a leader that runs no probes, as one of Consul, there is no finding, but the verdict is "incomplete" and
+        the probes C{commit} and C{sign} are unknown.
+        """
         read = {"probes": (ProbeResult(name="read", state="ok"),)}
         found = diagnosis(s1={"probes": (), "partial": True, "jobs": None}, s2=read, s3=read)
         self.assertEqual((found.findings, found.verdict), ((), "incomplete"))
