@@ -87,7 +87,10 @@ class SemaphoreTests(HolderTestCase):
         self.assertEqual((semaphore.is_held, self.keys("result")), (False, {"result": "1"}))
 
     def test_keys(self) -> None:
-        """A semaphore's keys are those of Go's library."""
+        """
+        A semaphore stores its limit and holders in C{.lock}, and each holder's value under its session ID, with the
+        flags that Consul's Go library uses.
+        """
         semaphore = self.client.semaphore("/pool/", 3, "me")
         self.hold(semaphore)
         session = semaphore.held_key()[1]

@@ -24,7 +24,10 @@ class DiscoveryTests(ClientTestCase):
     """Instances and watches of them."""
 
     def test_healthy(self) -> None:
-        """Only instances without a critical check, and with the tag."""
+        """
+        C{healthy} returns the instances without a critical check, with their addresses and details, and can filter by
+        tag.
+        """
         services = self.client.services
         self.result(services.register("web", 80, tags=["v1"], meta={"rack": "r1"}))
         self.result(services.register("web", 81, id="web2", address="10.0.0.9", tags=["v2"]))

@@ -18,7 +18,10 @@ class ThreadTests(SynchronousTestCase):
     """A runtime without sockets."""
 
     def test_survives_fork(self) -> None:
-        """With gevent, the thread goes on in the child of a fork. There it ends, and runs none of the parent's work."""
+        """
+        If the client's thread finds itself in the child of a fork, as with gevent, it ends without running the parent's
+        timers.
+        """
         runtime = ThreadRuntime()
         threads: Queue[threading.Thread] = Queue()
         renewals: list[str] = []
@@ -50,7 +53,10 @@ class ThreadTests(SynchronousTestCase):
         self.assertEqual([called.get(timeout=DEADLINE_SECONDS) for _ in range(2)], [1, 2])
 
     def test_sleep(self) -> None:
-        """Deadlines use the clock that advances while the machine sleeps, which has another name on each system."""
+        """
+        The client's clocks use C{CLOCK_BOOTTIME}, which advances while the machine sleeps, or C{CLOCK_MONOTONIC} on a
+        system without it.
+        """
         for names, right in (({"CLOCK_MONOTONIC": 1, "CLOCK_BOOTTIME": 7}, 7), ({"CLOCK_MONOTONIC": 6}, 6)):
             self.patch(clock, "time", SimpleNamespace(**names, clock_gettime=float, monotonic=lambda: 0.0))
             self.assertEqual((ThreadRuntime().seconds(), _LoopReactor.seconds()), (right, right))

@@ -89,7 +89,10 @@ class ThreadTests(TestCase):
         self.assertEqual(await self.name(client), "CN=second")
 
     async def test_halfReplaced(self):
-        """A certificate without its new key changes nothing, and is logged once."""
+        """
+        If the certificate file is replaced but the key file is not, the client keeps its old certificate and warns
+        once.
+        """
         client = self.client()
         self.cert_file.write_bytes(certificate_pem(authority("second", self.root)[0]))
         with self.assertLogs("txconsul.client", "WARNING") as logs:

@@ -40,7 +40,10 @@ class TransactionTests(ClientTestCase):
         self.assertEqual(self.transact(Transaction()), [])
 
     def test_results_after_get_all(self) -> None:
-        """A list does not take the results of the next operation."""
+        """
+        The result of a C{get_all} in a transaction has only its own keys, not those of the next operation. Adding a
+        write below its prefix afterwards raises L{ValueError}.
+        """
         transaction = Transaction().get_all("p/").get("p/z").get_all("p/").get("p/b").get_all("p/a").get_all("p")
         expected = [["1", "2"], None, ["1", "2"], "2", ["1"], ["1", "2"]]
         self.assertEqual(values(self.transact(transaction)), expected)
@@ -48,7 +51,10 @@ class TransactionTests(ClientTestCase):
             transaction.put("p/z", "")
 
     def test_failure(self) -> None:
-        """Nothing is applied. The error names each operation that failed, also in another process."""
+        """
+        If some operations of a transaction fail, nothing is applied, and the error lists each of them, also after
+        pickling.
+        """
         transaction = Transaction().put("new", "").put("q", "4", cas=1).check("p/a", 0).delete("p/b", cas=1)
         error = pickle.loads(pickle.dumps(self.assertRaises(TransactionFailed, self.transact, transaction)))
         failed = [(failure.position, failure.operation, failure.key) for failure in error.failures]
@@ -57,7 +63,7 @@ class TransactionTests(ClientTestCase):
         self.assertEqual(self.keys(), {"p/a": "1", "p/b": "2", "q": "3"})
 
     def test_too_many(self) -> None:
-        """The agent's limit is in the error."""
+        """A transaction with 129 operations is refused, and the error names the limit of 128."""
         transaction = Transaction()
         for number in range(129):
             transaction.put(str(number), "")
@@ -69,7 +75,7 @@ class TransactionTests(ClientTestCase):
             TransactionRequest(Transaction().get("secret")).results(b'{"Results":[],"Errors":null}')
 
     def test_cut_link(self) -> None:
-        """Without a response, the error does not claim that the transaction failed."""
+        """A transaction that gets no response raises L{Unreachable}, and not L{TransactionFailed}."""
         self.cluster.part(["program"], ["server1"])
         self.assertRaises(Unreachable, self.transact, Transaction().delete("q"))
 

@@ -16,7 +16,10 @@ class TutorialTests(SynchronousTestCase):
     """The page and the example agree."""
 
     def test_code(self) -> None:
-        """Each block is a whole file after "Write", or a part of one after "From"."""
+        """
+        Each Python block of the tutorial equals a file of the example if it follows "Write", or is a part of one if it
+        follows "From".
+        """
         page = PAGE.read_text()
         shown = re.findall(r"(Write|From)\s`(\S+)`:\n\n```python\n(.*?)```", page, re.DOTALL)
         self.assertEqual(len(shown), page.count("```python"))

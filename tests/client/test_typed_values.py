@@ -91,7 +91,10 @@ class ValueTests(DecoderTestCase):
         self.check(int | None, None, "", "null\n")
 
     def test_textIsKept(self) -> None:
-        """Several lines stay as they are, and so does all without a type. Text is not read as JSON."""
+        """
+        A value for a text field is not parsed as JSON, and keeps its line ends if it has several lines. A value in a
+        plain C{dict[str, str]} keeps even a single final line end.
+        """
         for text in ("a\nb\n", '"a"', "null", "8", ""):
             self.check(str | None, text, text)
         self.assertEqual(decode(dict[str, str], {"a/b": "1\n", "a/": ""}), {"a/b": "1\n"})
@@ -109,7 +112,10 @@ class DataclassTests(DecoderTestCase):
     kind: Any = Settings
 
     def test_nested(self) -> None:
-        """Dataclasses, Structs and models may be inside each other. Folder keys mean nothing."""
+        """
+        Keys in subfolders fill nested dataclasses, Structs, models and dictionaries. Empty keys that only stand for
+        folders are ignored without a warning.
+        """
         keys = {"database/host": "a", "database/timeout": "1s", "cache/max-age": "1m", "login/user-name": "me"}
         keys |= {"replicas/eu/host": "b", "replicas/us/1": '{"host": "c"}', "extra/a/b": "1"}
         settings = decode(self.kind, keys | {"": "", "database/": "", "cache": "", "hosts/": ""})
@@ -130,7 +136,7 @@ class DataclassTests(DecoderTestCase):
         self.assertEqual((settings.database, settings.replicas), (Database("a", 2), {"eu": Database("b", 3)}))
 
     def test_unknownKeys(self) -> None:
-        """Each is named once, with the nearest field, and has no effect."""
+        """A key that matches no field is ignored, and is logged only once, with the name of the most similar field."""
         decoder = ConfigDecoder("web/", self.kind)
         keys = {"wrokers": b"8", "hosts": b'["a"]', "hosts/0": b"b", "database/host": b"a", "database/PROT": b"1"}
         for _ in range(2):
@@ -144,7 +150,7 @@ class DataclassTests(DecoderTestCase):
         )
 
     def test_manyUnknownKeys(self) -> None:
-        """Many unknown keys do not flood the log."""
+        """After C{WARNINGS_MAX} warnings about unknown keys, one last warning gives the number of the others."""
         decode(self.kind, {f"other/{number}": "" for number in range(WARNINGS_MAX + 5)})
         self.assertEqual(self.warnings[WARNINGS_MAX:], ["configuration 'web/': 5 more keys match no field"])
 
@@ -173,7 +179,9 @@ class DataclassTests(DecoderTestCase):
             self.assertNotIn("s3cret", message)
 
     def test_anyKey(self) -> None:
-        """Whatever is stored, there is a value or L{InvalidValue}, which a running watch only logs."""
+        """
+        Decoding odd key names and values gives either the settings or L{InvalidValue}, and never another exception.
+        """
         names = [*Settings.__annotations__, "database/timeout", "cache/max-age", "replicas/a", "", "a" * 10_000]
         values = [b"", b"\xff\xfe\0", b"\0", b"nan", b"1e999", b"9" * 5000, b"[" * 5000, b"{}", b'"\\ud800"', b"[[]]"]
         values += [b'{"host": "\\ud800", "timeout": 1e999, "\\ud800": 1}', b'{"timeout": "\\ud800"}', b"P9999999999D"]
@@ -260,7 +268,9 @@ class TypeTests(DecoderTestCase):
     """Less common types, and wrong ones."""
 
     def test_taggedUnion(self) -> None:
-        """The tag chooses the Struct."""
+        """
+        In a union of Structs, the key C{type} selects the Struct. The error for an unknown tag does not show the tag.
+        """
         self.assertEqual(decode(File | Port, {"type": "Port", "target": "1"}), Port(1))
         self.assertEqual(decode(File | Port, {"type": "File", "target": "1"}), File(Path("1")))
         self.assertNotIn("s3cret", self.error(File | Port, {"type": "s3cret"}))
@@ -272,12 +282,14 @@ class TypeTests(DecoderTestCase):
         self.assertEqual(decode(Box[str], {"content": '"a"'}), Box('"a"'))
 
     def test_wrongKind(self) -> None:
-        """The argument is named at once."""
+        """
+        A type that cannot describe a folder of keys raises a L{TypeError} about C{kind} when the decoder is created.
+        """
         for kind in (Settings(), "Settings", int, list[str], Database | Settings):
             self.assertRegex(str(self.assertRaises(TypeError, ConfigDecoder, "web/", kind)), "^kind ")
 
     def test_withoutPydantic(self) -> None:
-        """Programs with other types do not import it."""
+        """Decoding settings of a plain type does not import pydantic."""
         code = (
             "import sys; from txconsul.client.typed_values import ConfigDecoder;"
             "print(ConfigDecoder('a/', dict[str, int]).decode({'b': b'1'}), 'pydantic' in sys.modules)"
@@ -293,6 +305,7 @@ class InnerClassTests(SynchronousTestCase):
     """Classes within the type of a configuration."""
 
     def test_genericStruct(self) -> None:
+        """The keys of a subfolder fill a generic Struct, converted to its type argument."""
         outer = msgspec.defstruct("Outer", [("size", Boxed[int])])
         self.assertEqual(decode(outer, {"size/value": "3"}).size, Boxed(3))
 
@@ -310,7 +323,9 @@ class InnerClassTests(SynchronousTestCase):
         self.assertEqual(decode(pydantic.create_model("Outer", size=(Size, ...)), {"size": "3"}).size, Size(3))
 
     def test_manyPaths(self) -> None:
-        """Of very many possible keys, only the outer ones are listed."""
+        """
+        For a type with thousands of nested fields, C{field_names} lists the outer ones and stays below 2,000 names.
+        """
         kind: Any = int
         for _ in range(12):
             kind = msgspec.defstruct("Rule", [("left", kind), ("right", kind)])

@@ -18,7 +18,10 @@ class RunningWatchTests(ClientTestCase):
         self.result(self.client.request("PUT", "/v1/txn", body=json.dumps([operation]).encode()))
 
     def test_strayKeys(self) -> None:
-        """Each is named in the log once, and neither it nor its deletion hinders the next settings."""
+        """
+        A key that matches no field is logged once, and the watch goes on yielding settings while it exists and after
+        its deletion.
+        """
         names = ["hosts/0", "workers/a/b", "/a", " a ", "%zz?", "%" * 20_000]
         for kind in (Settings, Model):
             watch = self.client.kv.watch_config("web/", kind)

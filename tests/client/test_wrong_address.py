@@ -60,7 +60,10 @@ class WrongAddressTests(ClientTestCase):
         return names
 
     def test_wrongPath(self):
-        """An agent's 404 for an unknown route is no missing key. The error names the address."""
+        """
+        With a wrong path in the agent's address, each operation fails with a permanent error instead of reporting a
+        missing key. The error names the address.
+        """
         self.assertEqual(self.accepted(self.at("/v1")), [])
         error = self.assertRaises(ClientError, self.result, self.at("/v1").kv.get("a"))
         self.assertIn(":8500/v1 is not the address of an agent's HTTP API: 404", str(error))
@@ -75,7 +78,10 @@ class WrongAddressTests(ClientTestCase):
         self.assertTrue(self.result(self.at("/").kv.put("a", "1")))
 
     def test_otherServer(self):
-        """What other web servers send for any path is never a result."""
+        """
+        If another web server responds instead of an agent, each operation fails with a permanent error. Only
+        C{register} and C{deregister}, which expect no content, accept a plain "ok".
+        """
         for status, body in ((404, b""), (200, b"<!DOCTYPE html>"), (200, b"[]"), (200, b"{}\n"), (200, b"null")):
             self.respond(status, body)
             self.assertEqual(self.accepted(self.client), [], body)
@@ -83,7 +89,7 @@ class WrongAddressTests(ClientTestCase):
         self.assertEqual(self.accepted(self.client), ["register", "deregister"])  # their responses have no content
 
     def test_nextAgent(self):
-        """With several addresses, the next one is used."""
+        """If the first of two addresses has a wrong path, a read succeeds at the second."""
         self.result(self.client.kv.put("a", "1"))
         self.assertEqual(self.result(self.at("/v1", "").kv.get("a")).text, "1")
 

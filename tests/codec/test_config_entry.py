@@ -31,7 +31,9 @@ class WireTests(SynchronousTestCase):
     """Entries in the log and in snapshots."""
 
     def test_vectors(self) -> None:
-        """Consul's bytes are decoded, and encoded again, except for the order of maps."""
+        """
+        Config entries recorded from Consul are decoded and encoded again to the same bytes, apart from their order.
+        """
         seen = set()
         for name in ("log_commands", "log_captured", "fsm_snapshot_records", "snapshot_records_captured"):
             for vector in load(name):
@@ -50,7 +52,7 @@ class WireTests(SynchronousTestCase):
         self.assertGreater(len(seen), 5)
 
     def test_everyKindComesBack(self) -> None:
-        """A follower decodes the same entry that the leader has."""
+        """A request with a config entry of any kind is equal to itself after it is encoded and decoded."""
         for record in KINDS.values():
 
             @settings(max_examples=tries(5))
@@ -62,7 +64,7 @@ class WireTests(SynchronousTestCase):
             same()
 
     def test_garbage(self) -> None:
-        """Any bytes are a request or L{Corrupt}."""
+        """Decoding arbitrary bytes as a config entry request raises no other error than L{Corrupt}."""
 
         @given(st.sampled_from([*KINDS]), st.binary(max_size=60), st.booleans())
         def decided(kind: str, garbage: bytes, named: bool) -> None:
@@ -84,7 +86,7 @@ class WrittenTests(SynchronousTestCase):
     """Entries in JSON and HCL."""
 
     def test_readsItsOwnJSON(self) -> None:
-        """The JSON of an entry can be written again."""
+        """The JSON of a config entry of any kind is accepted as input, and a second round trip changes nothing."""
         for record in KINDS.values():
 
             @settings(max_examples=tries(5))
@@ -121,7 +123,10 @@ class WrittenTests(SynchronousTestCase):
             self.assertEqual(shown["TransparentProxy"], {"MeshDestinationsOnly": True})
 
     def test_mistakes(self) -> None:
-        """Errors have Consul's texts."""
+        """
+        A config entry with a missing or unknown kind, an unknown key or a wrong value is refused with the listed
+        message.
+        """
         for said, text in (
             ({}, "Payload does not contain a kind/Kind key at the top level"),
             ({"Kind": 3}, "Kind value in payload is not a string"),
@@ -152,7 +157,9 @@ class LongTests(SynchronousTestCase):
         self.assertEqual(finish(steps), entry_from(given))
 
     def test_stepsMistakes(self) -> None:
-        """Errors are the same, with their positions in the whole list."""
+        """
+        Decoding a long list in steps gives the same error as decoding it at once, with the position in the whole list.
+        """
         sources: list[Any] = [{"Name": "s"}] * (3 * STEP_ELEMENTS)
         for wrong in ({"Name": "s", "Foo": 1}, {"Permissions": [3]}):
             given = {"Kind": "service-intentions", "Sources": [*sources, wrong]}
@@ -164,7 +171,10 @@ class LongTests(SynchronousTestCase):
             self.assertEqual(errors[0], errors[1])
 
     def test_numbers(self) -> None:
-        """Texts for numbers are those that Go reads."""
+        """
+        A port given as text may be decimal, hexadecimal, octal or have underscores, as in Go. A leading space or an
+        overflow is refused.
+        """
 
         def listening(port: str) -> dict[str, Any]:
             return {"Kind": "ingress-gateway", "Name": "i", "Listeners": [{"Port": port, "Protocol": "tcp"}]}
@@ -198,7 +208,7 @@ class HashTests(SynchronousTestCase):
         self.assertGreater(len(seen), 4)
 
     def test_known(self) -> None:
-        """Kinds with 32-bit numbers, intentions and gateways, from Consul's HTTP API."""
+        """The hashes of the entries in C{HASHES} equal those that Consul's HTTP API has returned."""
         for said, known in HASHES:
             self.assertEqual(go_hash(entry_from(said).normalize()), known)
 
@@ -219,7 +229,7 @@ class HashTests(SynchronousTestCase):
 
     @slow
     def test_anyEntry(self) -> None:
-        """Every entry has a hash, whatever its content."""
+        """A config entry of any kind can be hashed, and the hash does not depend on its stored hash or its indexes."""
         for record in KINDS.values():
 
             @settings(max_examples=tries(5))

@@ -33,7 +33,9 @@ class HostileTests(SynchronousTestCase):
     """Invalid lengths and types."""
 
     def test_lengths(self) -> None:
-        """A length without its bytes uses no memory, also if it is repeated."""
+        """
+        A msgpack header that announces a huge length without the data is refused, and less than 8 MiB is allocated.
+        """
         tracemalloc.start()
         self.addCleanup(tracemalloc.stop)
         for head in (b"\xdd", b"\xdf", b"\xdb", b"\xc6", b"\xc9"):
@@ -70,7 +72,10 @@ class OmittedTests(SynchronousTestCase):
     """Fields that are absent when they are empty, so that records without them keep their bytes."""
 
     def test_order(self) -> None:
-        """With them, the keys are still sorted."""
+        """
+        The field C{Ports} is left out of an encoded service when empty, and otherwise has its sorted place among the
+        keys.
+        """
         plain, ports = NodeService(service="web"), (ServicePort(name="http", port=80, default=True),)
         keys = [*unpack(encode(plain))]
         self.assertNotIn(b"Ports", keys)
@@ -83,7 +88,10 @@ class NameTests(SynchronousTestCase):
     """Maps by service, whose keys are records."""
 
     def test_names(self) -> None:
-        """The keys are the names; a list is refused as a key."""
+        """
+        A msgpack map whose keys are records with a C{Name} is decoded with the names as keys. A list as a key is
+        refused.
+        """
         value = pack({"Services": {Name(Name="a"): 1, Name(Name="b"): 2}})
         self.assertEqual(value, b"\x81\xa8Services\x82\x81\xa4Name\xa1a\x01\x81\xa4Name\xa1b\x02")
         self.assertEqual(unpack(value), {b"Services": {b"a": 1, b"b": 2}})

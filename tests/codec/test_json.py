@@ -47,7 +47,10 @@ class WriteTests(SynchronousTestCase):
         return stdlib_json.loads(json.encode(record))
 
     def test_zero(self) -> None:
-        """nil is null, an empty text is written, and fields with omitempty are left out."""
+        """
+        In the JSON of a default record, C{None} is null, an empty text is written, and an C{OMIT_JSON} field is left
+        out.
+        """
         self.assertEqual(
             self.show(Sample()),
             {
@@ -131,7 +134,7 @@ class FloatTests(SynchronousTestCase):
         self.assertEqual(json.encode([float("nan"), float("inf")]), b"[null,null]")
 
     def test_fields(self) -> None:
-        """Fields with floats, and with lists of them."""
+        """A record's floats, alone or in a list, are written as Go writes them: 1.0 as 1, and 1e-5 as 0.00001."""
         shown = json.encode(Position(error=1.0, height=1e-5, vec=(0.0, 0.5)))
         self.assertEqual(shown, b'{"Adjustment":0,"Error":1,"Height":0.00001,"Vec":[0,0.5]}')
 
@@ -196,7 +199,10 @@ class ReadTests(SynchronousTestCase):
         self.assertRaises(json.BadJSON, json.decode, Sample, b'{"Any": 1' + b"0" * 400 + b"}")
 
     def test_many(self) -> None:
-        """The number of values is limited; signs in strings do not count."""
+        """
+        JSON with more than C{VALUES_MAX} values is refused. Brackets, commas and quotes inside a string are not
+        counted.
+        """
         self.assertEqual(len(json.parse(b"[" + b"1," * (json.VALUES_MAX - 2) + b"1]")), json.VALUES_MAX - 1)
         for one in (b"{},", b"1,", b'"",'):
             error = self.assertRaises(json.BadJSON, json.parse, b"[" + one * json.VALUES_MAX + b"1]")
@@ -205,12 +211,15 @@ class ReadTests(SynchronousTestCase):
             self.assertEqual(json.parse(json.encode(text)), text)
 
     def test_cutOff(self) -> None:
-        """A long text that ends inside a string is refused as fast as others."""
+        """A long JSON text that ends inside a string is refused with L{BadJSON}."""
         for end in (b"", b"\\"):
             self.assertRaises(json.BadJSON, json.parse, b'["' + b'\\",' * (json.VALUES_MAX + 1) + end)
 
     def test_deepest(self) -> None:
-        """A value with the maximum depth can be logged, read again, and shown."""
+        """
+        A record whose JSON has the maximum depth survives msgpack encoding and decoding, and can be written as JSON.
+        One more level is refused, and the error names the limit.
+        """
         for left, right in ((b"[", b"]"), (b'{"a": ', b"}")):
             fits, deep = [
                 (b'{"Any": ' + left * depth + right * depth + b"}").replace(b'{"a": }', b"{}")
@@ -222,7 +231,7 @@ class ReadTests(SynchronousTestCase):
             self.assertIn(str(DEPTH_MAX), str(self.assertRaises(json.BadJSON, json.decode, Sample, deep)))
 
     def test_deep(self) -> None:
-        """Deeper nesting is refused without recursion."""
+        """JSON that is nested tens of thousands of levels deep raises L{BadJSON}, and not a recursion error."""
         self.assertRaises(json.BadJSON, json.decode, Sample, b"[" * 100_000)
         self.assertRaises(json.BadJSON, json.decode, Sample, b'{"Any":' * 50_000)
 

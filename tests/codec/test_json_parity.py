@@ -15,7 +15,7 @@ class RepairTests(SynchronousTestCase):
     """Texts that Go accepts although other parsers refuse them."""
 
     def test_bytesThatAreNoUTF8(self) -> None:
-        """Each byte becomes U+FFFD."""
+        """In a JSON string, each byte that is not valid UTF-8 becomes U+FFFD."""
         for data, wanted in {
             b'"a\xff\xfeb"': "a\ufffd\ufffdb",
             b'"\xe2\x82"': "\ufffd\ufffd",
@@ -43,7 +43,10 @@ class RepairTests(SynchronousTestCase):
             self.assertEqual(str(self.assertRaises(BadJSON, parse, data)), wanted, data)
 
     def test_marks(self) -> None:
-        """A byte order mark is refused, as in Consul."""
+        """
+        JSON after a UTF-8 or UTF-16 byte order mark is parsed. A mark alone, or before text in another encoding, is
+        refused.
+        """
         for data in (b"\xef\xbb\xbf[1]", "\ufeff[1]".encode("utf-16-le"), "\ufeff[1]".encode("utf-16-be")):
             self.assertEqual(parse(data), [1])
         for data in (b"\xef\xbb\xbf", b"\xff\xfe[1]"):

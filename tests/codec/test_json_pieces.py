@@ -28,7 +28,10 @@ class PiecesTests(SynchronousTestCase):
     """L{pieces}."""
 
     def test_same(self) -> None:
-        """The result is the same for any value, indented or not, and any size of the pieces."""
+        """
+        The pieces of a value's JSON join to the same bytes as encoding it at once, for any piece size, also when
+        indented.
+        """
 
         @given(st.lists(ENTRIES) | st.lists(INSTANCES) | RESULTS | PLAIN, st.sampled_from([3, 60, 900]))
         def check(value: Any, size: int) -> None:
@@ -40,7 +43,9 @@ class PiecesTests(SynchronousTestCase):
         check()
 
     def test_madeAsTheyAreRead(self) -> None:
-        """Lists and maps that are produced during the encoding, also empty ones, and rows that are already encoded."""
+        """
+        Iterators, lazy maps and already encoded rows give the same JSON in pieces as plain lists and dictionaries do.
+        """
         for count in (0, 1, 3, 5000):
             rows = {str(number): number for number in range(count)}
             whole = json.encode({"List": [*rows.values()], "Map": rows, "Raw": [*rows.values()]})
@@ -80,7 +85,7 @@ class PiecesTests(SynchronousTestCase):
         self.assertEqual(b"".join(found), json.encode(services))
 
     def test_longWithinAShortList(self) -> None:
-        """One node with thousands of services is split, too."""
+        """A list with a single item is still split into pieces if that item has thousands of services."""
         services = tuple([NodeService(id=str(number)) for number in range(2000)])
         found = [*pieces([{"Services": services}])]
         self.assertGreater(len(found), 5)

@@ -45,7 +45,10 @@ class MarkTests(SynchronousTestCase):
         self.assertEqual(parse(encode(full)), expected)
 
     def test_reading(self) -> None:
-        """A hidden field is not decoded; durations are decoded in both forms."""
+        """
+        A hidden field is ignored in input. A duration may be a text or a number of nanoseconds, but an invalid text or
+        a number between zero and a millisecond is refused.
+        """
         read = decode(Marked, b'{"Hidden": "x", "Text": "1s", "Number": "2s"}')
         self.assertEqual(read, Marked(text=SECOND, number=2 * SECOND))
         self.assertEqual(decode(Marked, b'{"text": 5000000, "number": 0}'), Marked(text=5_000_000, number=0))
@@ -53,7 +56,7 @@ class MarkTests(SynchronousTestCase):
             self.assertRaises(BadJSON, decode, Marked, body)
 
     def test_stored(self) -> None:
-        """Stored data can always be decoded, even if it would be refused now."""
+        """C{decode_stored} accepts durations of a few nanoseconds, which are refused in new input."""
         old = Marked(text=5, number=6)
         self.assertEqual(decode_stored(Marked, encode(old)), old)
 

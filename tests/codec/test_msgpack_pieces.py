@@ -59,14 +59,14 @@ class PiecesTests(SynchronousTestCase):
             self.assertEqual(b"".join(pieces(shape, range(count))), pack([*range(count)]))
 
     def test_long(self) -> None:
-        """A long list has many pieces, a short response none."""
+        """A response with a thousand results is encoded in many pieces, and a short one as plain bytes."""
         data = encode_record(TxnReadResponse(results=(TxnResult(kv=DirEntry(value=b"x" * 1000)),) * 1000))
         assert not isinstance(data, bytes)
         self.assertGreater(len([*data]), 10)
         self.assertIsInstance(encode_record(TxnReadResponse(errors=(TxnError(),))), bytes)
 
     def test_tolerant(self) -> None:
-        """As at once, unknown keys are ignored, and nil is the default."""
+        """Decoding in steps, like decoding at once, ignores unknown keys and uses the default for nil."""
         unknown = "x" * 3 * STEP_BYTES
         data = pack({"Unknown": [unknown], 7: 8, "Node": None, "Services": {"a": {"Tags": [None, unknown]}}})
         expected = NodeServices(services={"a": NodeService(tags=("", unknown))})

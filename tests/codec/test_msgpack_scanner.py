@@ -47,7 +47,7 @@ class EdgesTests(SynchronousTestCase):
 
     @given(st.lists(st.binary(max_size=50), max_size=10))
     def test_anyBytes(self, pieces: list[bytes]) -> None:
-        """Invalid bytes are buffered or refused."""
+        """A scanner that is fed arbitrary bytes either raises L{BadMessage} or buffers no more than its limit."""
         edges = MessageScanner(100)
         try:
             for one in pieces:
@@ -70,7 +70,7 @@ class EdgesTests(SynchronousTestCase):
         self.assertRaises(BadMessage, edges.next)
 
     def test_bombs(self) -> None:
-        """Large lengths in a message use no memory."""
+        """Headers that announce huge or deeply nested values give no message, and less than 1 MiB is allocated."""
         tracemalloc.start()
         self.addCleanup(tracemalloc.stop)
         for bomb in (

@@ -42,7 +42,7 @@ class MessageTests(SynchronousTestCase):
             self.assertEqual((encode(message), decode(type(message), data)), (data, message))
 
     def test_back(self) -> None:
-        """Each message is decoded to the same content, with all fields of a service."""
+        """Exported instances and the open, request and response messages are unchanged after encoding and decoding."""
         service = NodeService(
             id="web",
             service="web",

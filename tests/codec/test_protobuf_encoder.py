@@ -50,7 +50,10 @@ class EncoderTests(SynchronousTestCase):
             self.assertEqual(len(encode(instance)), expected.ByteSize())
 
     def test_everyField(self):
-        """All fields have the same bytes, with short and long texts and numbers."""
+        """
+        An instance with every field set is encoded to the same bytes as by the protobuf library, for short and long
+        values.
+        """
         for text, number in product(("", "é" * 100), (0, 127, 128, 2**31 - 1)):
             fields = {field.attribute: sample(field.shape, text, number) for field in fields_of(CheckServiceNode)}
             instance = CheckServiceNode(**fields)
@@ -77,7 +80,10 @@ class EncoderTests(SynchronousTestCase):
             self.assertEqual(decoded.Service.Port, expected)
 
     def test_extremeNumbers(self):
-        """Each field takes any number of 64 bits."""
+        """
+        An instance with extreme 64-bit numbers in its fields is encoded to the same message as the protobuf library
+        builds.
+        """
         for number in (-(2**63), -1, 2**31, 2**32, 2**63 - 1):
             fields = {field.attribute: sample(field.shape, "", number) for field in fields_of(CheckServiceNode)}
             node, service, check = (

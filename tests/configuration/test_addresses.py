@@ -35,7 +35,10 @@ class AddressTests(SynchronousTestCase):
             self.assertEqual(str(address), text)
 
     def test_endpoints(self) -> None:
-        """The endpoint strings are Twisted's, whatever signs are in the address."""
+        """
+        Twisted's C{serverFromString} accepts the endpoint string of an IPv4 address, an IPv6 address, and a socket path
+        with special characters.
+        """
         reactor = MemoryReactor()
         for address, host in ((ListenAddress("127.0.0.1", 80), "127.0.0.1"), (ListenAddress("::1", 81), "::1")):
             serverFromString(reactor, address.endpoint()).listen(None)
@@ -52,7 +55,10 @@ class TemplateTests(SynchronousTestCase):
         return expand(text, lambda: INTERFACES)
 
     def test_sources(self) -> None:
-        """Each source of addresses."""
+        """
+        Each template function that finds addresses, such as C{GetPrivateIP}, gives the expected result for the test
+        interfaces.
+        """
         for text, address in (
             ("{{ GetPrivateIP }}", "10.1.2.3"),
             ("{{GetPrivateIPs}}", "10.1.2.3 10.9.9.9"),
@@ -70,7 +76,10 @@ class TemplateTests(SynchronousTestCase):
             self.assertEqual(self.expanded(text), address, text)
 
     def test_filters(self) -> None:
-        """Each filter."""
+        """
+        The template functions C{include}, C{exclude}, C{sort}, C{offset}, C{limit} and C{unique} select the expected
+        interfaces.
+        """
         for text, names in (
             ('include "name" "^eth1$"', "eth1"),
             ('exclude "name" "eth" | exclude "flags" "loopback"', "down0"),
@@ -92,7 +101,7 @@ class TemplateTests(SynchronousTestCase):
             self.assertEqual(self.expanded("{{ GetAllInterfaces | " + text + ' | join "name" " " }}'), names, text)
 
     def test_order(self) -> None:
-        """Versions are compared by C{type} only; where keys are equal, the order stays."""
+        """C{sort} orders IPv4 against IPv6 addresses only by the key C{type}, and otherwise keeps their order."""
         for by, addresses in (
             ("address", "8.8.4.4 10.1.2.3 127.0.0.1 2001:4860::8888 fe80::1 10.9.9.9"),
             ("-type,-address", "fe80::1 2001:4860::8888 127.0.0.1 10.9.9.9 10.1.2.3 8.8.4.4"),
@@ -102,7 +111,7 @@ class TemplateTests(SynchronousTestCase):
             self.assertEqual(self.expanded(template), addresses, by)
 
     def test_math(self) -> None:
-        """Addresses beside those of the interfaces."""
+        """The template function C{math} adds an offset to an address or its network, or applies a mask."""
         for arguments, address in (
             ('"address" "+5"', "10.1.2.8/16"),
             ('"address" "-1027"', "10.0.254.0/16"),
@@ -116,7 +125,7 @@ class TemplateTests(SynchronousTestCase):
             self.assertEqual(self.expanded(template), address, arguments)
 
     def test_attributes(self) -> None:
-        """Each attribute of an address."""
+        """The template function C{attr} gives each listed attribute of the address 10.1.2.3/16."""
         for name, value in {
             "binary": "00001010000000010000001000000011",
             "broadcast": "10.1.255.255",
@@ -134,7 +143,7 @@ class TemplateTests(SynchronousTestCase):
             self.assertEqual(self.expanded(f'{{{{ GetPrivateInterfaces | attr "{name}" }}}}'), value, name)
 
     def test_actions(self) -> None:
-        """Templates may choose, repeat and remember."""
+        """Address templates support C{range}, C{with}, C{if}, variables and C{printf}."""
         for text, result in (
             ('{{range GetAllInterfaces | include "name" "eth" | limit 2}}{{.Name}}={{.Attr "address"}} {{end}}', None),
             ('{{with GetInterfaceIP "eth9"}}{{.}}{{else}}{{GetPrivateIP}}{{end}}', "10.1.2.3"),
@@ -150,7 +159,7 @@ class TemplateTests(SynchronousTestCase):
         self.assertEqual(expand("plain", lambda: self.fail("asked")), "plain")
 
     def test_refusals(self) -> None:
-        """Unsupported functions are refused by name."""
+        """A template with an unknown function, bad syntax or a wrong argument raises L{BadTemplate} with the reason."""
         for text, words in (
             ("{{ GetWeather }}", 'function "GetWeather" not defined'),
             ("{{ GetPrivateIP | upper }}", 'function "upper" not defined'),
@@ -228,7 +237,10 @@ class ConfiguredAddressTests(ConfigurationTestCase):
         self.assertEqual(self.load("-advertise=9.9.9.9", host=host_info(())).advertise_address, "9.9.9.9")
 
     def test_serverThatJoinsNobody(self) -> None:
-        """A server without others to join takes the usual address, or loopback, and logs which one."""
+        """
+        A server that joins nobody advertises its default interface, else the first private one, else loopback, and
+        warns of its choice. A server that expects others is refused if it has several private addresses.
+        """
         several = tuple(
             Interface(name, ipaddress.ip_interface(f"{ip}/16"), default=name == "eth0")
             for name, ip in (("docker0", "172.17.0.1"), ("eth0", "192.168.1.5"), ("tun0", "10.8.0.2"))
@@ -288,12 +300,15 @@ class ConfiguredAddressTests(ConfigurationTestCase):
         self.assertIn("client_addr is empty", loaded.warnings[0])
 
     def test_joins(self) -> None:
-        """Addresses to join may be templates, names, or instructions of several words."""
+        """
+        C{-retry-join} expands a template to several addresses, and keeps a cloud provider's words and a host name as
+        they are.
+        """
         loaded = self.load("-retry-join={{ GetPublicIPs }}", "-retry-join=provider=aws tag_key=x", "-retry-join=a:1")
         self.assertEqual(loaded.retry_join, ("8.8.4.4", "2001:4860::8888", "provider=aws tag_key=x", "a:1"))
 
     def test_refusals(self) -> None:
-        """Addresses that cannot be."""
+        """Invalid or conflicting addresses and ports are refused, each with an error that says what is wrong."""
         for arguments, words in (
             (["-bind=x"], "bind_addr cannot be empty: bind_addr: invalid ip address: x (by -bind)"),
             (["-bind=1.1.1.1 2.2.2.2"], "bind_addr cannot contain multiple addresses"),

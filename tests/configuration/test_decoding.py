@@ -42,7 +42,10 @@ class TableTests(SynchronousTestCase):
     """The keys that there are."""
 
     def test_names(self) -> None:
-        """Keys are small letters and underscores, but for one that older versions had."""
+        """
+        All configuration keys consist of lower-case letters, digits, underscores and dots, except those of
+        C{raft_boltdb}.
+        """
         for key in keys():
             if not key.startswith("raft_boltdb"):
                 self.assertTrue(re.fullmatch("[a-z][a-z0-9_.]*", key), key)
@@ -60,7 +63,7 @@ class TableTests(SynchronousTestCase):
         self.assertEqual(sorted(named - known), [])
 
     def test_sidecarsContainServices(self) -> None:
-        """A sidecar's definition is a service's."""
+        """The block C{connect.sidecar_service} has the same schema as a service definition."""
         connect = SERVICE.fields["connect"]
         assert isinstance(connect, BlockKind)
         self.assertIs(connect.fields["sidecar_service"], SERVICE)
@@ -111,7 +114,7 @@ class DecodingTests(SynchronousTestCase):
         self.assertEqual(decode({"data_dir": None, "node_meta": {"a": None}}, json=True).values, {"node_meta": {}})
 
     def test_numbers(self) -> None:
-        """A number with a fraction loses it where a whole one is wanted; a whole one is a fraction too."""
+        """A fraction is cut off for an integer setting, and an integer is accepted for a float setting."""
         raw = {"bootstrap_expect": 3.9, "limits": {"rpc_rate": 5}}
         self.assertEqual(decode(raw, json=True).values, {"bootstrap_expect": 3, "limits": {"rpc_rate": 5.0}})
 
@@ -188,7 +191,10 @@ class JSONTests(SynchronousTestCase):
     """JSON's errors."""
 
     def test_words(self) -> None:
-        """Go's words, and the place."""
+        """
+        The error for invalid JSON in a configuration has Go's wording, mostly with line and column. C{null} is an empty
+        object.
+        """
         for text, words in (
             ('{"a": 1, ', "unexpected end of JSON input (line 1, column 10)"),
             ("", "unexpected end of JSON input (line 1, column 1)"),
@@ -248,12 +254,12 @@ class OldKeysTests(SynchronousTestCase):
         )
 
     def test_newSpellingWins(self) -> None:
-        """Where both are set, the new one counts."""
+        """If both C{acl_datacenter} and its successor C{primary_datacenter} are set, the successor's value is used."""
         values, _ = self.moved('acl_datacenter = "old"\nprimary_datacenter = "new"')
         self.assertEqual(values, {"primary_datacenter": "new", "acl": {"enabled": True}})
 
     def test_verifyIncomingSparesGRPC(self) -> None:
-        """The old verify_incoming did not apply to gRPC."""
+        """The deprecated C{verify_incoming} becomes the default for TLS, but stays off for gRPC."""
         values, _ = self.moved("verify_incoming = true")
         self.assertEqual(values["tls"], {"defaults": {"verify_incoming": True}, "grpc": {"verify_incoming": False}})
 
@@ -279,7 +285,7 @@ class FileTextTests(SynchronousTestCase):
 
     @given(st.text(max_size=40))
     def test_anyTextAsHCL(self, text: str) -> None:
-        """Any text is decoded, or refused with an error of ours."""
+        """Reading arbitrary text as HCL raises no other errors than L{HCLError} and L{ConfigurationError}."""
         try:
             decode(parse_hcl(text), json=False)
         except (HCLError, ConfigurationError):

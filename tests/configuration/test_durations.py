@@ -137,11 +137,14 @@ class TableTests(SynchronousTestCase):
         self.assertEqual(sorted(keys), sorted([*ROWS, *TESTED_ELSEWHERE]))
 
     def test_testsExist(self) -> None:
+        """Each test that C{TESTED_ELSEWHERE} names exists."""
         for name in TESTED_ELSEWHERE.values():
             self.assertTrue(callable(namedAny(name)), name)
 
     def test_boundsDiffer(self) -> None:
-        """No time is right for both values of a row, so a setting without effect fails."""
+        """
+        The accepted time ranges for the two values of a row do not overlap, so a setting without effect fails its test.
+        """
         for key, row in ROWS.items():
             shorter, longer = map(row.bounds, row.values)
             self.assertLess(shorter[1], longer[0], key)

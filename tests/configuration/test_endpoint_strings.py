@@ -22,7 +22,10 @@ class EndpointStringTests(ConfigurationTestCase):
         return self.load(hcl=addresses(**values) + more)
 
     def test_mixed(self) -> None:
-        """One value has all forms, also with templates. Positional arguments mean what they mean in Twisted."""
+        """
+        C{addresses.http} accepts IP addresses, sockets, endpoint strings and templates in one value, and each becomes
+        the expected Twisted endpoint string.
+        """
         loaded = self.configure(
             http=r"::1 unix:///a tcp:81:127.0.0.2 tcp6:82:9:\:\:1 systemd:INET:0 HAProxy:unix:/b"
             " haproxy:tcp:83:interface={{ GetPrivateIP }}"
@@ -41,12 +44,12 @@ class EndpointStringTests(ConfigurationTestCase):
         )
 
     def test_ownMode(self) -> None:
-        """The mode in an endpoint string wins."""
+        """A socket's mode in its endpoint string overrides the default mode."""
         [address] = self.configure(http="unix:/a:mode=660").http_addresses
         self.assertEqual(address.endpoint("600"), "unix:/a:mode=660")
 
     def test_invalid(self) -> None:
-        """The error names the key and the reason."""
+        """An invalid endpoint string in C{addresses.http} is refused with the name of the setting and the reason."""
         for text, reason in {
             "tcp:": "invalid port ''",
             "tcp:70000": "invalid port 70000",
@@ -65,16 +68,18 @@ class EndpointStringTests(ConfigurationTestCase):
             self.assertIn(reason, error)
 
     def test_onlyForClients(self) -> None:
-        """Other settings take no endpoint strings."""
+        """C{-client} refuses an endpoint string as an invalid IP address."""
         self.assertIn("invalid ip address", self.refused("-client=tcp:80"))
 
     def test_twice(self) -> None:
-        """Two listeners cannot share a socket, also if only one expects headers."""
+        """Two listeners on the same systemd socket are refused, even if only one of them has the C{haproxy:} prefix."""
         error = self.refused(hcl=addresses(http="systemd:INET:0", grpc="haproxy:systemd:domain=INET:index=0"))
         self.assertIn("already configured in addresses.http", error)
 
     def test_ports(self) -> None:
-        """A port that is off by default does not disable an endpoint string, and is taken from it."""
+        """
+        An endpoint string turns on a listener that is off by default, and gives it its port unless C{ports} sets one.
+        """
         loaded = self.configure(https="systemd:INET:0", grpc="tcp:9502")
         self.assertEqual((len(loaded.https_addresses), loaded.ports.grpc), (1, 9502))
         self.assertEqual(self.configure("ports { grpc = 443 }", grpc="tcp:9502").ports.grpc, 443)

@@ -25,7 +25,7 @@ class FlagTests(SynchronousTestCase):
     """What each flag sets."""
 
     def test_allOfConsuls(self) -> None:
-        """All flags of Consul's agent exist; of ours C{-transport} and C{-dc}. The help lists each."""
+        """The agent has exactly the flags of Consul's agent and five of its own, and none of them is hidden."""
         listed = {flag.name for flag in AGENT_FLAGS if not flag.hidden}
         self.assertEqual(listed, {*NAMES.split(), "transport", "dc", "secure", "invitation-file", "config-expand"})
         self.assertEqual(len(listed), len(AGENT_FLAGS))
@@ -44,7 +44,10 @@ class FlagTests(SynchronousTestCase):
             )
 
     def test_values(self) -> None:
-        """Flags of all kinds."""
+        """
+        Boolean, numeric, duration, list and map flags each set their configuration key, and the flag is recorded as its
+        origin.
+        """
         flags = agent_flags(
             [
                 *("-server", "-bootstrap-expect=1", "--data-dir", "d", "-node-meta", "a:b", "-node-meta=c:d"),
@@ -70,7 +73,7 @@ class FlagTests(SynchronousTestCase):
         self.assertEqual(flags.origins["ports.http"], "-http-port")
 
     def test_filesKeepTheirOrder(self) -> None:
-        """Files and directories are one list."""
+        """C{-config-file} and C{-config-dir} form one list, in the order of the command line."""
         flags = agent_flags(["-config-file=a", "-config-dir=b", "-config-file=c", "-hcl", "x = 1", "-dev"])
         self.assertEqual((flags.config_files, flags.hcl, flags.dev), (("a", "b", "c"), ("x = 1",), True))
 

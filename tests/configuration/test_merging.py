@@ -45,7 +45,7 @@ class MergeTests(SynchronousTestCase):
 
     @given(VALUES)
     def test_nothingChangesNothing(self, values: dict[str, Any]) -> None:
-        """An empty source is of no consequence, on either side."""
+        """Merging settings with an empty source, before or after, gives the same settings."""
         self.assertEqual(merge(values, {}), values)
         self.assertEqual(merge({}, values), values)
 
@@ -81,12 +81,15 @@ class MergeTests(SynchronousTestCase):
         self.assertEqual(values, {"http_config": {"block_endpoints": ["b"]}, "server": True})
 
     def test_leaves(self) -> None:
-        """Blocks are opened, maps and whole blocks are not."""
+        """
+        C{leaves} lists a nested setting by its dotted key, but a map such as C{node_meta} and the block C{locality} as
+        one key.
+        """
         values = {"tls": {"https": {"ca_file": "x"}}, "node_meta": {"a": "b"}, "locality": {"region": "r"}}
         self.assertEqual(list(leaves(values)), ["tls.https.ca_file", "node_meta", "locality"])
 
     def test_defaultsAreWellFormed(self) -> None:
-        """Our own defaults are values by the table."""
+        """The built-in defaults have only known keys, and decoding them changes no value."""
         for values in (DEFAULTS, DEV, FIXED, FIXED_DEV):
             decoded = decode(values, json=False)
             self.assertEqual(decoded.values, values)
@@ -102,7 +105,10 @@ class OrderTests(ConfigurationTestCase):
         self.assertEqual(self.load("-dev").ui.dir, "")
 
     def test_eachBeatsTheOneBefore(self) -> None:
-        """Defaults, own defaults, files in the order of the command line, flags, HCL fragments."""
+        """
+        Each source of settings overrides the earlier ones: built-in defaults, the caller's defaults, files in the order
+        of the command line, flags, and C{-hcl} fragments.
+        """
         first = self.write("b.json", '{"log_level": "warn", "domain": "first.", "node_name": "f1"}')
         second = self.write("a.hcl", 'domain = "second."\nnode_name = "f2"')
         loaded = self.load(
@@ -174,7 +180,10 @@ class OrderTests(ConfigurationTestCase):
         )
 
     def test_textsThatCannotBeRead(self) -> None:
-        """The error for a file that is not UTF-8, or too large, names the file."""
+        """
+        A byte that is not UTF-8 causes a warning in a JSON file and an error in an HCL file, each with file and line.
+        An empty file and a byte order mark are accepted, and a file that is too large is refused.
+        """
         path = self.write("a.json", "")
         self.load(f"-config-file={path}")
         with open(path, "wb") as file:

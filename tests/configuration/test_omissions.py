@@ -24,7 +24,10 @@ NO_ADDRESS = r'"{{ GetInterfaceIP \"tunnel9\" }}"'
 
 class TokenReferenceTests(ConfigurationTestCase):
     def test_everyName(self) -> None:
-        """A server refuses a reference in both tokens, under each of their names."""
+        """
+        Without C{-config-expand}, a server refuses C{${env:...}} in the management or recovery token, under any of
+        their names.
+        """
         for form in (*MANAGEMENT, *RECOVERY):
             self.assertIn(REFUSAL, self.refused("-server", ENABLED, hcl=form % REFERENCE, for_start=True))
 
@@ -34,7 +37,9 @@ class TokenReferenceTests(ConfigurationTestCase):
         self.assertEqual((REFUSAL in error, "hidden" in error), (True, False))
 
     def test_enabledByServers(self) -> None:
-        """The refusal also applies if the servers have enabled ACLs."""
+        """
+        An unexpanded reference in the recovery token is also refused if ACLs are enabled by settings from the servers.
+        """
         received = {"acl": {"enabled": True}}
         self.assertIn(REFUSAL, self.refused(hcl=RECOVERY[0] % REFERENCE, received=received, for_start=True))
 
@@ -102,7 +107,9 @@ class WarningTests(ConfigurationTestCase):
         self.assertEqual(spellings, ['"/v1/kv"', '"/v1/acl/"', '"/v1/agent"', '"/"'])
 
     def test_examples(self) -> None:
-        """The example files, and the agents' settings in the manual, cause none of these warnings."""
+        """
+        The example files and the manual's agent settings cause no warning about ACLs, addresses or blocked endpoints.
+        """
         texts = [path.read_text() for folder in ("examples", "contrib") for path in (ROOT / folder).rglob("*.hcl")]
         for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
             texts += re.findall(r"```(?:hcl|json)\n(.*?)```", page.read_text(), re.DOTALL)

@@ -45,6 +45,10 @@ class ReferencesTestCase(ConfigurationTestCase):
 
 class ExpansionTests(ReferencesTestCase):
     def test_texts(self):
+        """
+        References to variables and files are replaced by their values or defaults. Escaped references, other uses of
+        C{$}, and references inside a variable's value stay as text.
+        """
         variables = {"A": "x", "EMPTY": "", "CODE": '" } server = true ${env:A} \\n'}
         for text, expected in {
             "a-${env:A}-${env:A}": "a-x-x",
@@ -58,25 +62,33 @@ class ExpansionTests(ReferencesTestCase):
             self.assertEqual(self.value(text, **variables), expected)
 
     def test_malformed(self):
+        """A reference that is empty, unclosed or nested, or has a space or NUL in its name, is refused."""
         for text in ("${env:}", "${env:A", "${env: A}", "${env:B:-${env:A}}", "${file:a\0}"):
             self.assertIn("do not nest", str(self.assertRaises(ConfigurationError, self.value, text, A="x")))
 
     def test_misspelled(self):
+        """A reference with C{ENV} in capitals causes a warning that it is not expanded."""
         self.assertIn("is not expanded", self.expanded('node_meta { a = "${ENV:A}" }').warnings[0])
 
     def test_numbersAndBooleans(self):
+        """A reference can give the value of an integer, boolean or float setting."""
         text = 'ports { http = "${env:P}" } discard_check_output = "${env:B}" limits { rpc_rate = "${env:R:-2.5}" }'
         loaded = self.expanded(text, P="8080", B="True")
         self.assertEqual((loaded.ports.http, loaded.discard_check_output, loaded.limits.rpc_rate), (8080, True, 2.5))
 
     def test_false(self):
+        """A variable with the text "false" turns a boolean setting off."""
         self.assertFalse(self.expanded('enable_script_checks = "${env:B}"', B="false").enable_script_checks)
 
     def test_notBoolean(self):
-        """Another word does not count as false."""
+        """A variable with the text "yes" is refused for a boolean setting, instead of counting as false."""
         self.assertIn("expected true or false", self.error('acl { enabled = "${env:B}" }', B="yes"))
 
     def test_notNumbers(self):
+        """
+        An integer setting refuses a variable that is not a plain decimal number, and any text that is not exactly one
+        reference.
+        """
         for value in ("80.5", "010", "1_000", "x", "9" * 5000):
             self.assertIn("expected a whole number", self.error('ports { http = "${env:P}" }', P=value))
         for text in ("80", "8${env:P}", "$${env:P}"):
@@ -95,39 +107,49 @@ class ExpansionTests(ReferencesTestCase):
             self.assertIn(f"cannot resolve ${{env:K}} in 'encrypt': the variable {cause}", error)
 
     def test_received(self):
+        """References in settings that the agent has received from servers are not expanded."""
         loaded = self.load("-config-expand", received={"node_meta": {"a": "${env:A:-x}"}})
         self.assertEqual(loaded.node_meta, {"a": "${env:A:-x}"})
 
     def test_settingsOfProgram(self):
+        """References in the JSON settings that a program passes are expanded."""
         self.assertEqual(self.load("-config-expand", settings='{"node_name": "${env:A:-x}"}').node_name, "x")
 
     def test_withoutFlag(self):
+        """Without C{-config-expand}, a reference stays as text, and a warning names the flag."""
         loaded = self.load(hcl='node_meta { a = "${env:A}" }')
         self.assertEqual(loaded.node_meta, {"a": "${env:A}"})
         self.assertIn("-config-expand", loaded.warnings[0])
 
     def test_errorWithoutFlag(self):
+        """If an unexpanded reference makes a setting invalid, the error names the flag C{-config-expand}."""
         for text in ('ports { http = "${env:A}" }', 'encrypt = "${file:a}"'):
             self.assertIn("-config-expand", self.refused(hcl=text))
 
 
 class FileTests(ReferencesTestCase):
     def test_asSaved(self):
+        """
+        A referenced file gives the same text with or without a final line end or a byte order mark, and in UTF-16.
+        """
         for data in (b"a b", b"a b\n", b"\xef\xbb\xbfa b\r\n", "a b\r\n".encode("utf-16")):
             self.secret.write_bytes(data)
             self.assertEqual(self.value("${file:secret}"), "a b")
 
     def test_oneLineEnd(self):
+        """Only the last line end of a referenced file is removed, and other white space stays."""
         self.secret.write_text(" a\n\n")
         self.assertEqual(self.value("${file:secret}"), " a\n")
 
     def test_whiteSpace(self):
+        """A referenced file causes a warning if it ends with more white space than one line end."""
         for text, count in (("a\n", 0), ("a \n", 1), ("a\n\n", 1)):
             self.secret.write_text(text)
             warnings = self.expanded('node_meta { a = "${file:secret}" }').warnings
             self.assertEqual(sum("white space" in warning for warning in warnings), count)
 
     def test_refused(self):
+        """A referenced file that is empty or is not text is refused, and the error does not show its content."""
         for data, cause in ((b"", "is empty"), (b"\n", "is empty"), (b"hush\xff", "not text"), (b"hush\0", "not text")):
             self.secret.write_bytes(data)
             error = self.error('encrypt = "${file:secret}"')
@@ -135,6 +157,7 @@ class FileTests(ReferencesTestCase):
             self.assertNotIn("hush", error)
 
     def test_size(self):
+        """A referenced file may have C{FILE_BYTES_MAX} bytes, and one more byte is refused."""
         text = 'acl { tokens { agent = "${file:secret}" } }'
         self.secret.write_text("a" * FILE_BYTES_MAX)
         self.assertEqual(len(self.expanded(text).acl.tokens["agent"]), FILE_BYTES_MAX)
@@ -142,7 +165,7 @@ class FileTests(ReferencesTestCase):
         self.assertIn("more than 1048576 bytes", self.error(text))
 
     def test_notRegular(self):
-        """A default does not help."""
+        """A reference to a FIFO, a device or a directory is refused, even if it has a default."""
         os.mkfifo(self.secret)
         for path in ("secret", os.devnull, "."):
             self.assertIn("not a regular file", self.error(f'encrypt = "${{file:{path}:-a}}"'))
@@ -155,13 +178,17 @@ class FileTests(ReferencesTestCase):
         self.assertIn("not a regular file", self.error('encrypt = "${file:secret}"'))
 
     def test_linkedConfiguration(self):
-        """A relative path starts beside the link, not beside its target."""
+        """
+        If a configuration file is a symbolic link, a relative reference starts in the link's folder, not in the
+        target's.
+        """
         self.secret.write_text("near")
         (self.folder / "a.hcl").symlink_to(os.path.abspath(self.write("a.hcl", 'node_name = "${file:secret}"')))
         for flag in (f"-config-dir={self.folder}", f"-config-file={self.folder}/a.hcl"):
             self.assertEqual(self.load("-config-expand", flag).node_name, "near")
 
     def test_fragment(self):
+        """In an C{-hcl} fragment, a relative reference to a file starts in the working directory."""
         self.secret.write_text("here")
         text = f'node_name = "${{file:{os.path.relpath(self.secret)}}}"'
         self.assertEqual(self.load("-config-expand", hcl=text).node_name, "here")
@@ -202,22 +229,30 @@ class SecrecyTests(ReferencesTestCase):
 
     @slow
     def test_word(self):
+        """Whichever setting refers to a secret file, its content appears in no error, warning or C{DebugConfig}."""
         self.assertAlwaysHidden("QzxHushQzx")
 
     @slow
     def test_escapedAndSplit(self):
+        """
+        A long secret with quotes, separators and template braces appears in no error, warning or C{DebugConfig}, not
+        even in part.
+        """
         self.assertAlwaysHidden('5Qzx"é\\ qzx,Qzx/qzx:qzx=qzx\n{{ qzx }}' + "qzx" * 100)
 
     def test_reference(self):
+        """The error for an invalid value from a file shows the reference in place of the content."""
         self.secret.write_text("fd1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a")
         self.assertIn('invalid duration: "${file:secret}"', self.error('session_ttl_min = "${file:secret}"'))
 
     def test_debugConfig(self):
+        """C{DebugConfig} shows the reference for a value from a file, but the value itself for one from a variable."""
         self.secret.write_text("hush")
         config = debug_config(self.expanded('pid_file = "/a/${file:secret}" datacenter = "${env:A}"', A="b"), "")
         self.assertEqual((config["PidFile"], config["Datacenter"]), ("/a/${file:secret}", "b"))
 
     def test_logAndDoctor(self):
+        """Text logs, JSON logs and public error texts show a file's reference in place of its content."""
         self.secret.write_text("hush-hush")
         loaded = self.expanded('retry_join = ["${file:secret}"]')
         failure = Failure(ValueError(loaded.retry_join[0]))
@@ -227,6 +262,7 @@ class SecrecyTests(ReferencesTestCase):
             self.assertIn("${file:secret}", text)
 
     def test_namesInLog(self):
+        """A node name that comes from a file is not hidden in the log."""
         self.secret.write_text("public-name")
         loaded = self.expanded('node_name = "${file:secret}"')
         self.assertIn("public-name", text_line({"log_format": loaded.node_name}))
@@ -279,6 +315,7 @@ class ReloadTests(ReferencesTestCase):
         return self.reloading.current.node_meta["a"]
 
     def test_swappedLink(self):
+        """The configuration is reloaded with the new secret after the link C{..data} is switched to another folder."""
         self.replace_secret("new")
         self.assertEqual(self.poll(), "new")
 

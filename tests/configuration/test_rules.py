@@ -24,7 +24,10 @@ class ValueTests(ConfigurationTestCase):
     """The resolved values."""
 
     def test_defaults(self) -> None:
-        """A client agent with only a data directory."""
+        """
+        An agent with only a data directory is a client agent in dc1 with the default limits and timeouts, and no
+        warnings.
+        """
         loaded = self.load()
         self.assertEqual(
             (loaded.node_name, loaded.datacenter, loaded.primary_datacenter, loaded.domain, loaded.server),
@@ -38,7 +41,7 @@ class ValueTests(ConfigurationTestCase):
         self.assertEqual(loaded.warnings, ())
 
     def test_noCallTimeout(self) -> None:
-        """An C{rpc_client_timeout} of 0 or less does not make every call time out."""
+        """An C{rpc_client_timeout} of 0 or less stands for one hour, so that calls do not all time out."""
         for text in ("0s", "-1s"):
             self.assertEqual(
                 self.load(f'-hcl=limits {{ rpc_client_timeout = "{text}" }}').limits.rpc_client_timeout, 3600
@@ -88,7 +91,7 @@ class ValueTests(ConfigurationTestCase):
                 self.assertEqual(getattr(getattr(loaded, section), name), 0, name)
 
     def test_servers(self) -> None:
-        """A server stays when it is stopped."""
+        """By default, a server leaves the cluster neither on SIGTERM nor on SIGINT."""
         loaded = self.load("-server")
         self.assertEqual((loaded.leave_on_terminate, loaded.skip_leave_on_interrupt), (False, True))
 
@@ -105,7 +108,7 @@ class ValueTests(ConfigurationTestCase):
         self.assertEqual((raft.election_timeout, raft.heartbeat_timeout, raft.leader_lease_timeout), (2.0, 2.0, 1.0))
 
     def test_oneExpectedServer(self) -> None:
-        """To expect one server is to bootstrap."""
+        """C{-bootstrap-expect=1} is turned into C{bootstrap = true}, with two warnings."""
         loaded = self.load("-server", "-bootstrap-expect=1")
         self.assertEqual((loaded.bootstrap, loaded.bootstrap_expect), (True, 0))
         self.assertEqual(
@@ -117,12 +120,12 @@ class ValueTests(ConfigurationTestCase):
         )
 
     def test_names(self) -> None:
-        """Datacenters are small letters; a name is stripped."""
+        """Names of datacenters are converted to lower case, and spaces around the node name are removed."""
         loaded = self.load("-datacenter=DC2", "-node= a ", hcl='primary_datacenter = "DC1"')
         self.assertEqual((loaded.datacenter, loaded.primary_datacenter, loaded.node_name), ("dc2", "dc1", "a"))
 
     def test_locality(self) -> None:
-        """A region, with a zone or without."""
+        """C{locality} is read with a region and an optional zone, and is C{None} if it is not set."""
         for hcl, region, zone in (
             ('locality { region = "r" }', "r", ""),
             ('locality { region = "r" zone = "z" }', "r", "z"),
@@ -131,7 +134,10 @@ class ValueTests(ConfigurationTestCase):
         self.assertIsNone(self.load().locality)
 
     def test_scriptChecks(self) -> None:
-        """enable_script_checks allows script checks from files, too."""
+        """
+        C{-enable-script-checks} also enables local script checks unless they are turned off, and warns if there are no
+        ACLs.
+        """
         loaded = self.load("-enable-script-checks")
         self.assertTrue(loaded.enable_local_script_checks)
         self.assertIn("enable_script_checks without ACLs", loaded.warnings[0])
@@ -140,7 +146,10 @@ class ValueTests(ConfigurationTestCase):
         )
 
     def test_sections(self) -> None:
-        """One value of each section."""
+        """
+        Sample settings from many blocks reach their fields of the loaded configuration, converted to their types. The
+        two invalid rules in C{prefix_filter} each cause a warning.
+        """
         loaded = self.load(
             hcl="""
             acl { enabled = true default_policy = "deny" tokens { agent = "x", dns = "" } }
@@ -193,7 +202,10 @@ class ValueTests(ConfigurationTestCase):
         )
 
     def test_tls(self) -> None:
-        """Each protocol has the default values, except for its own. C{verify_server_hostname} implies TLS."""
+        """
+        Internal RPC, HTTPS and gRPC each use C{tls.defaults} unless their own block overrides a value.
+        C{verify_server_hostname} turns on C{verify_outgoing}, and TLS 1.3 inherits no cipher suites.
+        """
         suite = sorted(CIPHER_SUITES)[0]
         tls = self.load(
             hcl=f"""
@@ -211,7 +223,7 @@ class ValueTests(ConfigurationTestCase):
         self.assertEqual((tls.internal_rpc.tls_cipher_suites, tls.https.tls_cipher_suites), ((), (suite,)))
 
     def test_frozen(self) -> None:
-        """A configuration does not change."""
+        """Assigning to a field of a loaded configuration raises L{AttributeError}."""
         loaded = self.load()
         self.assertRaises(AttributeError, setattr, loaded, "server", True)
 
@@ -237,7 +249,7 @@ class RuleTests(ConfigurationTestCase):
         self.assertIn(words, self.refused(*arguments, hcl=hcl), hcl)
 
     def test_wholeConfigurations(self) -> None:
-        """Each rule, with its error message."""
+        """Each listed invalid value or combination of settings is refused with its error message."""
         for hcl, words in (
             ('data_dir = ""', "data_dir cannot be empty (in flags-0.hcl)"),
             ('datacenter = "a b"', "datacenter can only contain lowercase alphanumeric, - or _ characters."),
@@ -357,7 +369,10 @@ class RuleTests(ConfigurationTestCase):
             self.assertRefused(hcl, words)
 
     def test_keyReplication(self) -> None:
-        """Blocks may be repeated. What one excludes, another can copy. Clients copy nothing, and say so."""
+        """
+        Two C{kv_replication} blocks are accepted if the second writes only keys that the first excludes. A client agent
+        warns that the setting has no effect.
+        """
         loaded = self.load(
             hcl='kv_replication { prefix = "a/" source_datacenter = "B" exclude = ["a/c/"] }\n'
             'kv_replication { prefix = "" destination = "a/c/" source_datacenter = "c" token = "t" }'
@@ -387,7 +402,10 @@ class RuleTests(ConfigurationTestCase):
         )
 
     def test_otherAuthorities(self) -> None:
-        """Vault needs a token or another login, and paths; AWS has its own limits."""
+        """
+        The Vault CA needs exactly one way to log in and its PKI paths, and the AWS CA refuses short lifetimes and other
+        curves than P256. A secondary datacenter needs no root path for Vault.
+        """
         for provider, settings_, words in (
             ("vault", "", "must provide a Vault token or configure a Vault auth method"),
             ("vault", 'token = "t" auth_method { type = "x" }', "only one of Vault token or Vault auth method"),
@@ -416,7 +434,7 @@ class RuleTests(ConfigurationTestCase):
         )
 
     def test_entries(self) -> None:
-        """Entries for a new cluster have a kind that there is."""
+        """An entry in C{config_entries.bootstrap} is refused if its kind is missing, not a string or unknown."""
         for entry, words in (
             ('name = "x"', "config_entries.bootstrap[0]: Payload does not contain a kind/Kind key at the top level"),
             ("kind = 5", "Kind value in payload is not a string"),
@@ -459,7 +477,7 @@ class RuleTests(ConfigurationTestCase):
         self.assertEqual((raised.key, raised.file), ("bootstrap", path))
 
     def test_development(self) -> None:
-        """Settings that -dev excludes."""
+        """C{-dev} together with C{-bootstrap-expect=3} is refused, and the error names the flag."""
         self.assertEqual(
             self.refused("-dev", "-bootstrap-expect=3"),
             "'bootstrap_expect > 0' not allowed in dev mode (by -bootstrap-expect)",
@@ -471,7 +489,7 @@ class RuleTests(ConfigurationTestCase):
         self.assertIn("is not a directory", self.refused(f"-data-dir={path}"))
 
     def test_grpcWithTLS(self) -> None:
-        """gRPC with a certificate needs ports.grpc_tls."""
+        """A TLS certificate with the plain C{ports.grpc} is refused, unless C{ports.grpc_tls} is set too."""
         words = "the `ports.grpc` listener no longer supports TLS"
         for section in ("defaults", "grpc"):
             certificate = f'tls {{ {section} {{ cert_file = "c" }} }}'
@@ -487,7 +505,7 @@ class RuleTests(ConfigurationTestCase):
         self.load(f"-data-dir={path}")
 
     def test_noProviderOptions(self) -> None:
-        """Options with the value null are ignored."""
+        """The JSON text C{null} is accepted for C{ui_config.metrics_provider_options_json}."""
         self.load(hcl='ui_config { metrics_provider_options_json = "null" }')
 
     def test_descriptors(self) -> None:
@@ -520,7 +538,10 @@ class RuleTests(ConfigurationTestCase):
             self.assertTrue(any(words in warning for warning in self.load(*arguments).warnings), words)
 
     def test_audit(self) -> None:
-        """The sinks of the audit log. The agent starts without those that it cannot use, and says why."""
+        """
+        Audit sinks are read with their defaults. An invalid sink is left out, with a warning only if auditing is
+        enabled.
+        """
         two = 'sink "a" { path = "/a.json" } sink "b" { type = "syslog" rotate_duration = "1h" }'
         first, second = self.load("-hcl", f"audit {{ enabled = true {two} }}").audit.sinks
         self.assertEqual((first.name, first.path, first.mode), ("a", "/a.json", 0o600))
@@ -553,7 +574,10 @@ class RuleTests(ConfigurationTestCase):
         self.assertEqual(self.load("-node=a", host=nameless).node_name, "a")
 
     def test_start(self) -> None:
-        """Errors that are only found when an agent starts."""
+        """
+        Some invalid values, such as an unknown log level, are refused only when the configuration is loaded to start an
+        agent.
+        """
         for hcl, words in (
             (
                 'log_level = "shout"',
@@ -578,7 +602,10 @@ class RuleTests(ConfigurationTestCase):
         return str(self.assertRaises(ConfigurationError, validate_tls, self.load(hcl=hcl)))
 
     def test_certificatesAtStart(self) -> None:
-        """A starting agent refuses TLS that cannot work, whichever listener it is for; validating does not look."""
+        """
+        C{validate_tls} refuses missing certificate files, and verification without a CA, in each TLS block. Loading the
+        same configuration succeeds.
+        """
         for section in ("defaults", "internal_rpc", "https", "grpc"):
             for hcl, words in (
                 ("verify_incoming = true", "VerifyIncoming set but no CA certificates were provided"),
@@ -602,7 +629,10 @@ class RuleTests(ConfigurationTestCase):
         validate_tls(self.load(hcl=f"{incoming} auto_encrypt {{ tls = true }}"))
 
     def test_checks(self) -> None:
-        """A check has one way of knowing, and a time that fits it."""
+        """
+        A check with a missing or conflicting type, interval or TTL is refused, alone or in a service, and the error
+        names it.
+        """
         for check, words in (
             ("", "TTL must be > 0 for TTL checks"),
             ('ttl = "1m" interval = "1m"', "Interval and TTL cannot both be specified"),
@@ -619,7 +649,7 @@ class RuleTests(ConfigurationTestCase):
         self.assertRefused('check { id = "i" ttl = "x" }', 'check[i].ttl: invalid duration: "x"')
 
     def test_services(self) -> None:
-        """Services, proxies and gateways."""
+        """Each listed invalid definition of a service, proxy, gateway or upstream is refused with its error message."""
         upstream = 'destination_name = "d" local_bind_port = 1'
         for service, words in (
             ('meta { consul-a = "b" }', "invalid meta for service s: Couldn't load metadata pair"),

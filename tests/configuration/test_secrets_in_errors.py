@@ -50,20 +50,24 @@ class SecretsTests(SynchronousTestCase):
         self.assertEqual([text for text in texts if piece in text.lower()], [])
 
     def test_flags(self):
-        """As the value of each flag, as a flag, and as an argument."""
+        """
+        A secret that is given as a flag's value, as a flag or as an argument appears in no error or warning of the
+        agent.
+        """
         names = [flag.name for flag in AGENT_FLAGS if flag.name != "ui-content-path"]  # which makes a path of it
         for secret in SECRETS.values():
             arguments = (secret, f"-{secret}", *[f"-{name}={secret}" for name in names])
             self.assertHidden(secret, *map(self.said, arguments))
 
     def test_files(self):
+        """A secret in a wrong place of a configuration file appears in no error or warning of the agent."""
         for secret in SECRETS.values():
             for text in FILES:
                 (self.folder / "a.hcl").write_text(text % secret.replace("\n", "\\n"))
                 self.assertHidden(secret, self.said("-config-file", str(self.folder / "a.hcl")))
 
     def test_commands(self):
-        """As the name of a token's file."""
+        """If a secret is given in place of a token file's name, the command's error shows "(hidden)" instead of it."""
         for secret in SECRETS.values():
             for words in (
                 ("kv", "get", "-token-file", secret, "a"),
@@ -75,6 +79,6 @@ class SecretsTests(SynchronousTestCase):
                 self.assertHidden(secret, outcome.err)
 
     def test_pathsStay(self):
-        """The names of files and folders may look like tokens or hashes."""
+        """C{mask_secrets} leaves a path unchanged even if a part of it looks like a token or a hash."""
         for path in (f"/var/lib/kubelet/pods/{TOKEN}/a.hcl", f"{TOKEN}.json", f"/overlay/{'0a' * 32}", f"{TOKEN}/a"):
             self.assertEqual(mask_secrets(f"open {path}: denied"), f"open {path}: denied")

@@ -60,7 +60,10 @@ class SecuredSettingsTests(ConfigurationTestCase):
         return directory
 
     def test_defaults(self) -> None:
-        """The flag, an invitation and the agent's file each turn on TLS and ACLs."""
+        """
+        C{-secure}, an invitation, or a data directory of a secured agent each turn on verified TLS and ACLs that deny
+        by default.
+        """
         with_variable = replace(host_info(), environment={"TXCONSUL_INVITATION": "s3cret"})
         for loaded in (
             self.load(*FOUNDER),
@@ -76,7 +79,10 @@ class SecuredSettingsTests(ConfigurationTestCase):
             self.assertNotIn("s3cret", repr(loaded))
 
     def test_weakening(self) -> None:
-        """Each such setting is refused by its name, also at a later start without flags. No secret is quoted."""
+        """
+        Each setting in C{WEAKENING} is refused for a secured agent, also at a restart without flags. The error names
+        the setting and quotes no secret.
+        """
         restart = (f"-data-dir={self.set_up_directory()}",)
         for hcl, key in WEAKENING.items():
             for flags in (FOUNDER, INVITED, restart):
@@ -91,7 +97,9 @@ class SecuredSettingsTests(ConfigurationTestCase):
         self.assertTrue(self.load(*FOUNDER, hcl=hcl).is_secured)
 
     def test_managementToken(self) -> None:
-        """The first server refuses its management token for requests without one."""
+        """
+        A secured server refuses its management token as C{acl.tokens.default}, and the error does not show the token.
+        """
         directory = self.set_up_directory()
         self.write("management.token", "s3cret\n", directory)
         error = self.refused(f"-data-dir={directory}", hcl='acl { tokens { default = "s3cret" } }')
@@ -110,7 +118,10 @@ class SecuredSettingsTests(ConfigurationTestCase):
             self.assertIn(text, self.refused(*flags))
 
     def test_bootstrap(self) -> None:
-        """No setting makes a secured server elect itself. Only an invited one warns."""
+        """
+        A secured server ignores C{-bootstrap} and C{-bootstrap-expect=1}. An invited server warns of that, the founder
+        does not.
+        """
         for flag in ("-bootstrap", "-bootstrap-expect=1"):
             founder, invited = self.load(*FOUNDER, flag), self.load("-server", *INVITED, flag)
             self.assertEqual((founder.bootstrap, founder.warnings), (False, ()))
@@ -118,7 +129,10 @@ class SecuredSettingsTests(ConfigurationTestCase):
             self.assertIn("has no effect", invited.warnings[0])
 
     def test_listeners(self) -> None:
-        """Only loopback has listeners without TLS, and only the other addresses have HTTPS."""
+        """
+        A secured agent serves plain HTTP and gRPC only on loopback or a socket. HTTPS is on for other client addresses,
+        or if its port is set.
+        """
         for flags, http, grpc, https in (
             ((), "127.0.0.1:8500", "127.0.0.1:8502", ""),
             (("-client=127.0.0.9",), "127.0.0.9:8500", "127.0.0.9:8502", ""),

@@ -60,14 +60,16 @@ class DeclarationTests(ConfigurationTestCase):
         )
 
     def test_sectionsDiffer(self) -> None:
-        """One class may be several sections, with other defaults and without some effects."""
+        """Two sections made from one class can have different defaults, help texts and C{reload} marks."""
         found = {one.path: one for one in iter_settings(House)}
         self.assertEqual((found["front.width"].default, found["back.width"].default), ("2s", "9s"))
         self.assertEqual((found["front.open"].help, found["back.open"].help), ("Let everything in.", ""))
         self.assertEqual((found["front.open"].reload, found["back.open"].reload), (True, False))
 
     def test_valuesAreNeeded(self) -> None:
-        """A declaration is no value: a section without one cannot be made."""
+        """
+        Creating a section without a value for each setting raises L{TypeError}, even if the setting declares a default.
+        """
         self.assertRaises(TypeError, Door, open=True)
 
     def test_unique(self) -> None:
@@ -83,11 +85,11 @@ class EffectTests(ConfigurationTestCase):
     """Settings with and without an effect."""
 
     def test_documented(self) -> None:
-        """The document ends with the tables as they are now."""
+        """C{docs/configuration.md} ends with the tables that are generated from the current settings."""
         self.assertTrue(DOCUMENT.read_text(encoding="utf-8").endswith(settings_tables()), "run script/generate")
 
     def test_examplesAreTaken(self) -> None:
-        """The document's configurations are ones."""
+        """Each HCL example in C{docs/configuration.md} loads, with the expected bind address and multi-line text."""
         examples = re.findall(r"^```hcl\n(.*?)^```", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
         token_file, host = self.write("agent-token", "secret"), host_info()
         host.environment["POD_NAME"] = "pod-1"
@@ -100,12 +102,14 @@ class EffectTests(ConfigurationTestCase):
         )
 
     def test_setWithoutEffect(self) -> None:
-        """Only settings without an effect are named, not old keys or fixed settings."""
+        """C{keys_without_effect} reports C{license_path}, but not a working, a deprecated or a fixed setting."""
         values = {"data_dir": "x", "license_path": "x", "ca_file": "x", "ae_interval": "5s"}
         self.assertEqual(keys_without_effect(dict.fromkeys(values, "a.hcl"), values), ["license_path"])
 
     def test_neutral(self) -> None:
-        """A value that changes nothing is not named. Its opposite is."""
+        """
+        An unsupported setting is not reported as without effect if its value is empty or is what the agent does anyway.
+        """
         neutral = {key: one.neutral for key, one in SETTINGS.items() if one.neutral is not None}
         self.assertGreater(len(neutral), 4)
         self.assertEqual(keys_without_effect(dict.fromkeys(neutral, "a.hcl"), neutral), [])
@@ -115,6 +119,9 @@ class EffectTests(ConfigurationTestCase):
         self.assertEqual(keys_without_effect(dict.fromkeys(nothing, "a.hcl"), nothing), [])
 
     def test_loaded(self) -> None:
-        """The values are those that were merged."""
+        """
+        A loaded configuration whose unsupported settings have only harmless values has no keys reported as without
+        effect.
+        """
         it = self.load(hcl="disable_update_check = true experiments = [] ports { grpc = -1 } limits { rpc_rate = -1 }")
         self.assertEqual(keys_without_effect(it.origins, it.raw), [])

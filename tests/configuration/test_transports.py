@@ -47,7 +47,9 @@ class SettingTests(ConfigurationTestCase):
                 self.assertNotIn("s3cret", error)
 
     def test_unknownLink(self) -> None:
-        """In a file and in the flag."""
+        """
+        A transport for an unknown or missing link is refused, in a file and in C{-transport}, without showing a secret.
+        """
         self.assertIn("transports.dns", self.refused(hcl='transports { dns = "direct" }'))
         for text, cause in (("dns=direct", "unknown link 'dns'"), ("tls", "missing"), ("a password=s3cret", "missing")):
             error = str(self.assertRaises(FlagError, agent_flags, ["-transport", text]))
@@ -102,7 +104,10 @@ class ValidationTests(ConfigurationTestCase):
             self.assertFalse(os.path.exists(self.data_dir))
 
     def test_namesAndOptions(self) -> None:
-        """Nothing is written before the error."""
+        """
+        An unknown transport, an unknown option and a missing certificate are each refused before the data directory is
+        created.
+        """
         self.assertRefused("transports.rpc: unknown transport 'pigeon'", "-transport=rpc=pigeon")
         self.assertRefused("transports.clients: twisted: unknown option 'x'", "-transport=clients=twisted x=s3cret")
         self.assertRefused("transports.wan: custom: no certificate", "-server", "-transport=wan=custom")
@@ -121,14 +126,17 @@ class ValidationTests(ConfigurationTestCase):
             self.assertRefused(cause, flag, network=network)
 
     def test_missingFiles(self) -> None:
-        """Missing files may exist on the agent's machine, and do not hide other errors."""
+        """
+        A transport's missing file is an error on the agent's own machine, but only a warning when validating elsewhere.
+        Another error is still reported beside it.
+        """
         hcl = 'tls { internal_rpc { cert_file = "no.pem" key_file = "no-key.pem" } }'
         self.assertRefused("no.pem", "-transport=lan=custom", hcl=hcl, only_here=True)
         self.assertRefused("own", "-transport=lan=custom", network=raising(FileNotFoundError("own")), only_here=True)
         self.assertRefused("unknown option", "-transport=lan=custom", "-transport=rpc=custom x=1", hcl=hcl)
 
     def test_wanOfClient(self) -> None:
-        """A client agent may share its servers' setting."""
+        """A client agent only warns of a WAN transport, but still refuses an unknown one."""
         warnings = self.validate("-transport=wan=custom", here=True).warnings
         self.assertEqual(warnings, ("transports.wan has no effect: only servers have a WAN link",))
         self.assertRefused("unknown transport", "-transport=wan=pigeon")
