@@ -14,7 +14,10 @@ SETTINGS = SimpleNamespace(common_head=b"", always_pretty=False)
 
 class SourceTests(SynchronousTestCase):
     def test_sizes(self):
-        """The estimate is within a factor of two, for short and long lists and maps. Compression keeps it."""
+        """
+        The estimated size of a compressed response's value is within a factor of two of its JSON, for short and long
+        lists and for maps.
+        """
         row = {"Name": "x" * 200}
         for value in (["x" * 400_000] * 5, [row] * 5000, {str(number): row for number in range(5000)}):
             response = json_value(SETTINGS, value, False)
@@ -23,6 +26,6 @@ class SourceTests(SynchronousTestCase):
             self.assertTrue(0.5 < source.value_bytes / sum(map(len, response.body)) < 2, source.value_bytes)
 
     def test_sharedItem(self):
-        """Responses whose lists have the same only item have the same source."""
+        """The source of a response whose list has a single item is that item, not the list."""
         item = {"Value": b"x" * 100_000}
         self.assertIs(json_value(SETTINGS, [item], False).source().value, item)

@@ -58,7 +58,10 @@ class CachedTests(SynchronousTestCase):
         return said.get("X-Cache"), said.get("Age")
 
     def test_pathsThatHeed(self) -> None:
-        """The first is a miss, the second a hit with its age; both have the same body."""
+        """
+        On the paths that support C{?cached}, the first request is a miss and the second a hit with an age. Both have
+        the same body as an uncached request.
+        """
         for path in (
             "catalog/services",
             "catalog/service/web",
@@ -78,8 +81,8 @@ class CachedTests(SynchronousTestCase):
 
     def test_views(self) -> None:
         """
-        As in Consul, these answers come from a current view: tags also filter the instances in the mesh, and empty
-        metadata is null.
+        As in Consul, a health query for mesh instances filters by tag only with C{?cached}, and empty metadata is then
+        null.
         """
         native = ServiceConnect(native=True)
         service = NodeService(id="api", service="api", port=80, tags=("a",), meta={}, connect=native)
@@ -115,7 +118,10 @@ class CachedTests(SynchronousTestCase):
         self.assertEqual(self.heads("/v1/catalog/services?cached&consistent"), (None, None))
 
     def test_backend(self) -> None:
-        """Health comes from a cached view, and the header says so, unless this is disabled or the order is another."""
+        """
+        The backend header says C{streaming} for a cached health query of a service. With C{near}, for other queries, or
+        with streaming disabled, it says C{blocking-query}.
+        """
         backend = "X-Consul-Query-Backend"
         self.assertEqual(self.said(self.get("/v1/health/service/web?cached"))[backend], "streaming")
         self.assertEqual(self.said(self.get("/v1/health/service/web"))[backend], "blocking-query")
@@ -159,7 +165,10 @@ class CachedTests(SynchronousTestCase):
         self.assertNotIn("X-Consul-Index", self.said(refused))
 
     def test_withoutServers(self) -> None:
-        """The old answer where it is borne, or was kept current before; else the error."""
+        """
+        Without a leader, a cached answer older than C{max-age} gives the error, unless C{stale-if-error} allows it. An
+        answer that is refreshed in the background is still served.
+        """
         self.get("/v1/catalog/datacenters?cached")
         self.get("/v1/catalog/services?cached")
         self.server.turn()

@@ -65,7 +65,10 @@ class LongAnswerTests(SynchronousTestCase):
         self.assertEqual({one["Value"] for one in json.loads(b"".join(answer.body))}, {"dg=="})
 
     def test_transaction(self) -> None:
-        """A tree that a transaction reads many times is held once, and shown as it was at its place."""
+        """
+        Each C{get-tree} of a transaction returns the whole tree as it is at that point, before or after a write in the
+        same transaction.
+        """
         trees: list[Any] = [{"KV": {"Verb": "get-tree", "Key": "f"}}] * 4
         change = [{"KV": {"Verb": "set", "Key": "f1/00001", "Value": "bmV3"}}]
         for operations in (trees, trees[:2] + change + trees[2:]):
@@ -75,7 +78,9 @@ class LongAnswerTests(SynchronousTestCase):
             self.assertEqual(values, ["dg=="] * 4 if operations is trees else ["dg==", "dg==", None, "bmV3", "bmV3"])
 
     def test_limited(self) -> None:
-        """Access control counts in each of them."""
+        """
+        Long lists of keys, of entries and of a transaction's results have only the folder that the token may read.
+        """
         token = self.limited()
         for answer in (
             json.loads(self.asking.ask("GET", "/v1/kv/?keys", x_consul_token=token).body),  # type: ignore[arg-type]
@@ -86,7 +91,9 @@ class LongAnswerTests(SynchronousTestCase):
             self.assertEqual((len(names), {name[:3] for name in names}), (KEYS // 10, {"f1/"}))
 
     def test_preparedQuery(self) -> None:
-        """The instances that a prepared query finds."""
+        """
+        A prepared query with C{?pretty} returns as many distinct instances as its limit, whether that is 10 or 200.
+        """
         for number in range(200):
             service = {"ID": str(number), "Service": "web", "Port": 1000 + number}
             self.asking.done("PUT", "/v1/catalog/register", {"Node": "n", "Address": "x", "Service": service})

@@ -30,7 +30,7 @@ class CacheControlTests(SynchronousTestCase):
         self.assertEqual(asking.ask("GET", "/v1/kv/a").status, 404)
 
     def test_ignored(self) -> None:
-        """Other paths ignore the header."""
+        """Paths without query options, and a transaction that writes, ignore a malformed C{Cache-Control} header."""
         asking = Asking()
         for method, target, body in (
             ("GET", "/v1/agent/self", b""),

@@ -17,7 +17,7 @@ class PathTests(SynchronousTestCase):
         self.assertEqual(asking.get("/v1/kv/?keys"), ["a/b"])
 
     def test_escapedSlashes(self) -> None:
-        """An escaped slash parts no segments of the API's own part; within a key it is a slash."""
+        """A path gets 404 if a slash in the route's own part is escaped as C{%2F}."""
         asking = Asking()
         for target in ("/v1%2Fkv/a", "/v1/kv%2Fa", "/v1%2Ftxn", "/v1/session%2flist"):
             answer = asking.ask("GET", target)
@@ -25,14 +25,14 @@ class PathTests(SynchronousTestCase):
             self.assertIn(b"not a recognized HTTP API endpoint", answer.body)  # type: ignore[arg-type]
 
     def test_escapedSlashesOfNames(self) -> None:
-        """A name with a slash is not taken for a longer path of the API's own."""
+        """An escaped slash belongs to the name at the end of a path, and does not select a longer route."""
         asking = Asking()
         answer = asking.ask("GET", "/v1/acl/policy/name%2Fa")
         self.assertNotIn(b"not a recognized", answer.body)  # type: ignore[arg-type]
         self.assertEqual(asking.ask("PUT", "/v1/agent/service/deregister%2Fa").status, 405)
 
     def test_reasons(self) -> None:
-        """Each 400 has its reason."""
+        """A path with an unprintable character or an incomplete escape gets 400 with the reason."""
         for method, target, word in (
             ("PUT", "/v1/kv/a%07", b"cannot be printed"),
             ("GET", "/v1/kv/a%07", b"cannot be printed"),
@@ -43,7 +43,10 @@ class PathTests(SynchronousTestCase):
             self.assertIn(word, answer.body)  # type: ignore[arg-type]
 
     def test_missingSlash(self) -> None:
-        """A path that is not clean and has no final slash gets one redirect."""
+        """
+        A path with empty or dot segments is redirected to its clean form in one step, including the final slash that
+        its route needs.
+        """
         for target, location in {
             "/v1//kv?keys": b"/v1/kv/?keys",
             "/v1/kv/a/..": b"/v1/kv/",

@@ -116,7 +116,10 @@ class OperationTests(SynchronousTestCase):
         self.results({"Service": {"Verb": "set", "Node": "n", "Service": service}})
 
     def test_writtenBack(self) -> None:
-        """Each result is valid input for a compare-and-set, which changes nothing and fails with another index."""
+        """
+        A key, node, service or check that a transaction has read can be written back by C{cas} without any change. With
+        another index, the write gets 409.
+        """
         service = {"Service": "s", "Port": 1, "Connect": {"Native": True}, "Locality": {"Region": "r"}}
         check = {**_filled(HealthCheck), "Node": "n", "PeerName": "", "ServiceID": "s"}
         self.register(
@@ -137,7 +140,10 @@ class OperationTests(SynchronousTestCase):
             self.assertEqual(self.txn(operation(kind, "cas", {**result[kind], "ModifyIndex": 99})).status, 409)
 
     def test_keyNames(self) -> None:
-        """A key that other requests could not name is not created. One that exists can be deleted."""
+        """
+        A transaction does not create a key with a leading slash, a C{..} segment or a line break, but accepts a
+        deletion of such a key.
+        """
         for key, status in (("/a", 409), ("a/../b", 409), ("a\nb", 400)):
             for verb in ("set", "cas"):
                 answer = self.txn({"KV": {"Verb": verb, "Key": key}})
@@ -153,7 +159,10 @@ class OperationTests(SynchronousTestCase):
         self.assertEqual(self.asking.ask("GET", "/v1/kv/%2Fa?raw").body, b"2")
 
     def test_keyRulesDisabled(self) -> None:
-        """The settings that allow such keys apply to transactions too."""
+        """
+        With key validation disabled and unprintable characters allowed, a transaction can create keys with a leading
+        slash, a C{..} segment or a line break.
+        """
         self.asking = Asking(keep_unprintable=True)
         self.asking.served.leader.disable_kv_key_validation = True
         self.results(*[{"KV": {"Verb": "set", "Key": key}} for key in ("/a", "a/../b", "a\nb")])
@@ -165,7 +174,7 @@ class OperationTests(SynchronousTestCase):
         self.assertEqual(sorted(self.asking.get("/v1/catalog/services")), ["a.b", "a_b"])
 
     def test_weights(self) -> None:
-        """Weights that no instance may have count as one each."""
+        """A service with missing or invalid weights is stored with a weight of 1 for passing and for warning."""
         for weights in ({}, {"Warning": 2}, {"Passing": -1}, {"Passing": 70000}):
             service = {"ID": "w", "Service": "w", "Weights": weights}
             (found,) = self.results({"Service": {"Verb": "set", "Node": "n", "Service": service}})

@@ -24,7 +24,7 @@ class RoutingTests(SynchronousTestCase):
     """Which row serves a path."""
 
     def test_unknownPath(self) -> None:
-        """Paths that no row has; whether they look like the API's decides the words."""
+        """An unknown path gets 404, with different messages for paths inside and outside of C{/v1/}."""
         asking = Asking()
         for target, word in {"/v1/nothing": b"not a recognized", "/nothing": b"ensure the path starts"}.items():
             answer = asking.ask("GET", target)
@@ -48,7 +48,10 @@ class RoutingTests(SynchronousTestCase):
             self.assertIn(b"Location: " + location + b"\r\n", answer.head)
 
     def test_notServed(self) -> None:
-        """Without access control, ACL paths answer that it is disabled."""
+        """
+        With ACLs disabled, listing tokens gets 401 with "ACL support disabled". A GET of the route that registers
+        services gets 405.
+        """
         asking = Asking()
         self.assertEqual(asking.ask("GET", "/v1/agent/service/register").status, 405)
         answer = asking.ask("GET", "/v1/acl/tokens")
@@ -104,7 +107,10 @@ class SharedCheckTests(SynchronousTestCase):
         self.assertEqual(Asking(write_networks=[ip_network("127.0.0.0/8")]).ask("PUT", "/v1/kv/a", b"1").status, 200)
 
     def test_sameHead(self) -> None:
-        """Requests with the same cached head still get their own answers, write permission and headers."""
+        """
+        Repeated requests with the same method, target and headers get current data, and each is checked against the
+        networks that may write. A namespace header is still refused.
+        """
         asking = Asking(write_networks=[ip_network("10.0.0.0/8")])
 
         def ask(method: bytes, client: str = "127.0.0.1:1", body: bytes = b"", **headers: str) -> HTTPResponse:
@@ -124,7 +130,10 @@ class SharedCheckTests(SynchronousTestCase):
         self.assertEqual(ask(b"GET").status, 404)
 
     def test_sameHeadAfterNewDefaultToken(self) -> None:
-        """A repeated request without a token gets the default token of its own time."""
+        """
+        A repeated request without a token uses the default token that is set at that moment. A request with its own
+        token keeps it.
+        """
         asking, tokens = Asking(), []
         call = asking.served.door.call
 
@@ -140,7 +149,10 @@ class SharedCheckTests(SynchronousTestCase):
         self.assertEqual(tokens, ["first", "first", "own", "second", "second", "own", "", "", "own"])
 
     def test_headers(self) -> None:
-        """Configured headers are in every answer, spelled as Go spells them."""
+        """
+        Configured response headers are added to successful and failed requests' responses in canonical capitalization.
+        C{translate_wan_addrs} adds its own header.
+        """
         asking = Asking(response_headers={"x-custom": "1"}, translate_wan_addrs=True)
         for target in ("/v1/kv/a", "/v1/nothing", "/"):
             self.assertIn(b"X-Custom: 1\r\n", asking.ask("GET", target).head)
@@ -177,7 +189,10 @@ class SharedCheckTests(SynchronousTestCase):
         self.assertNotIn(b"Content-Encoding", asking.ask("GET", "/v1/kv/long?raw").head)
 
     def test_acceptEncoding(self) -> None:
-        """Whether an Accept-Encoding header accepts gzip."""
+        """
+        C{accepts_gzip} is true if the header lists C{gzip} or C{*}, in any letter case, unless the weight is zero or
+        invalid.
+        """
         for header in (b"gzip", b"GZIP", b"deflate, gzip", b"gzip;q=0.1", b"*", b"br,gzip , x"):
             self.assertTrue(accepts_gzip(header), header)
         for header in (b"", b"deflate", b"gzip;q=0", b"xgzip", b"gzip;q=."):
@@ -255,7 +270,10 @@ class SessionAndTxnTests(SynchronousTestCase):
         return json.loads(answer.body)["ID"] if answer.status == 200 else answer  # type: ignore[arg-type]
 
     def test_defaults(self) -> None:
-        """A session without a word is the agent's node's, hangs on its health, and delays locks by 15 seconds."""
+        """
+        A session that is created from an empty object belongs to the agent's node, depends on the check C{serfHealth},
+        and has a lock delay of 15 seconds.
+        """
         made = self.create()
         (shown,) = self.asking.get(f"/v1/session/info/{made}")
         self.assertEqual(
@@ -287,7 +305,7 @@ class SessionAndTxnTests(SynchronousTestCase):
         self.assertEqual(self.asking.get("/v1/kv/?keys"), ["a"])
 
     def test_txnLimits(self) -> None:
-        """Too many operations, and values that are too long."""
+        """A transaction gets 413 if it has 129 operations, or a value above the size limit."""
         many = json.dumps([{"KV": {"Verb": "get", "Key": "a"}}] * 129).encode()
         self.assertEqual(self.asking.ask("PUT", "/v1/txn", many).status, 413)
         long = json.dumps([{"KV": {"Verb": "set", "Key": "a", "Value": "eHh4" * 400}}]).encode()
@@ -304,7 +322,10 @@ class BodyTests(SynchronousTestCase):
         return Request(method.encode(), target.encode(), headers, "127.0.0.1:1")
 
     def test_limits(self) -> None:
-        """Values and transactions have limits of their own; whatever else has the default."""
+        """
+        The body of a key's value and that of a transaction each have their configured size limit. Other bodies are
+        limited to 8 MiB.
+        """
         bodies = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile)
         for target in ("/v1/kv/a?x", "/v1/txconsul/kv/a?ttl=1s"):
             self.assertEqual(bodies.take(self.request("PUT", target)), (1000, None))
@@ -312,7 +333,10 @@ class BodyTests(SynchronousTestCase):
         self.assertEqual(bodies.take(self.request("PUT", "/v1/session/create")), (8 << 20, None))
 
     def test_refused(self) -> None:
-        """The message contains the length, the limit and the address of its documentation."""
+        """
+        A body that is too large gets 413 with its length and the limit. For a key's value, the message also links to
+        documentation.
+        """
         answer = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile).refusal_response(
             self.request("PUT", "/v1/kv/a"), BodyTooLarge(1001, 1000)
         )

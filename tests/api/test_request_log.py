@@ -16,7 +16,10 @@ class TargetTests(SynchronousTestCase):
     """Targets without secrets."""
 
     def test_hidden(self) -> None:
-        """Tokens are not shown, however they are spelled. Nor is what somebody searches for in values."""
+        """
+        C{redact_target} hides tokens, however they are spelled, and the text that is searched for in values. Other
+        targets stay unchanged.
+        """
         for target, shown in (
             (b"/v1/kv/a", "/v1/kv/a"),
             (b"/v1/kv/a?raw&token=s3cret&index=1", "/v1/kv/a?raw&token=<hidden>&index=1"),
@@ -47,12 +50,12 @@ class RequestLogTests(SynchronousTestCase):
         return lines
 
     def test_line(self) -> None:
-        """Method, URL, client and time, in Consul's words."""
+        """A request's log line has its method, URL, client address and latency, in Consul's format."""
         (line,) = self.ask("answer")
         self.assertEqual(line, "Request finished: method=GET url=/v1/status/leader from=127.0.0.1:5 latency=2ms")
 
     def test_strangeTarget(self) -> None:
-        """Any text from a client is one value of the line."""
+        """A target with spaces, quotes or invalid bytes is logged as one quoted and escaped value."""
         (line,) = self.ask("answer", b'/v1/kv/a from="b"\xff')
         self.assertIn(r'url="/v1/kv/a from=\"b\"\xff" from=', line)
 

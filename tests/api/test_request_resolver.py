@@ -61,7 +61,9 @@ class CacheTests(SynchronousTestCase):
             self.assertEqual(outcome(cached, verb, target), outcome(uncached, verb, target), (verb, target))
 
     def test_namesShareOneEntry(self) -> None:
-        """Names take no room in the cache, and long targets are not cached."""
+        """
+        Requests that differ only in the name at the end of the path share one cache entry, and a long target gets none.
+        """
         resolver = RequestResolver(APIDispatcher(None, settings(), ()), ROUTES_WITH_ACL, Metrics())
         for number in range(10):
             outcome(resolver, b"GET", b"/v1/kv/%d/a.b?stale" % number)

@@ -28,11 +28,14 @@ class TargetTests(SynchronousTestCase):
     """Paths and queries."""
 
     def test_plain(self) -> None:
-        """A path without a query."""
+        """A target without a query is parsed into its path and no parameters."""
         self.assertEqual(parse_target(b"/v1/kv/a"), RequestTarget(b"/v1/kv/a", {}))
 
     def test_query(self) -> None:
-        """Names with and without values, repeated, escaped, and empty parts."""
+        """
+        A query is parsed into a list of unescaped values for each name, and empty parts are skipped. C{get} returns the
+        first value, or an empty string.
+        """
         target = parse_target(b"/p?a&b=1&b=2&c=%41+b&&=x")
         self.assertEqual(target.query, {"a": [""], "b": ["1", "2"], "c": ["A b"], "": ["x"]})
         self.assertTrue(target.has("a"))
@@ -77,11 +80,11 @@ class TargetTests(SynchronousTestCase):
             self.assertEqual(self.assertRaises(Redirected, parse_target, raw).location, clean)
 
     def test_dotsWithinNames(self) -> None:
-        """Dots that are not a whole segment are a name's."""
+        """Dots in a path stay unchanged unless a segment is exactly C{.} or C{..}."""
         self.assertEqual(parse_target(b"/v1/kv/.hidden/a..b/...").path, b"/v1/kv/.hidden/a..b/...")
 
     def test_absoluteForm(self) -> None:
-        """The request of a proxy also contains the host."""
+        """A target that is a full URL, as proxies send it, is reduced to its path. The target C{*} is refused."""
         self.assertEqual(parse_target(b"http://host:8500/v1/kv/a?b").path, b"/v1/kv/a")
         self.assertRaises(BadPath, parse_target, b"*")
 
@@ -115,12 +118,12 @@ class OptionsTests(SynchronousTestCase):
         self.assertIs(self.options(b"/v1/kv/a?raw&dc=dc1"), DEFAULT)
 
     def test_blocking(self) -> None:
-        """Index and wait."""
+        """The parameters C{index} and C{wait} become the minimum index and the maximum time of a blocking query."""
         options = self.options(b"/v1/kv/a?index=7&wait=5s")
         self.assertEqual((options.min_query_index, options.max_query_time), (7, 5 * SECOND))
 
     def test_consistency(self) -> None:
-        """Stale and consistent; max_stale means stale if it is above zero."""
+        """C{?stale} and a positive C{max_stale} allow stale reads, and C{?consistent} requires a consistent read."""
         self.assertTrue(self.options(b"/a?stale").allow_stale)
         self.assertTrue(self.options(b"/a?consistent").require_consistent)
         self.assertTrue(self.options(b"/a?max_stale=10s").allow_stale)
@@ -128,7 +131,10 @@ class OptionsTests(SynchronousTestCase):
         self.assertFalse(self.options(b"/a?max_stale=-1s").allow_stale)
 
     def test_refused(self) -> None:
-        """Malformed values, and values that contradict each other."""
+        """
+        A malformed C{wait}, C{index} or C{max_stale}, and conflicting consistency modes, raise L{BadRequest} with the
+        reason.
+        """
         for raw, text in {
             b"/a?wait=soon": "Invalid wait time",
             b"/a?wait=5": 'Invalid wait time: time: missing unit in duration "5": write "5s" for seconds',
@@ -152,7 +158,10 @@ class OptionsTests(SynchronousTestCase):
         self.assertFalse(self.options(b"/v1/kv/a", defaults).allow_stale)
 
     def test_cacheControl(self) -> None:
-        """The directives that reads support. C{max-age=0} means must-revalidate."""
+        """
+        C{cache_control} reads C{max-age} and C{stale-if-error}, and treats C{max-age=0} as must-revalidate. Other
+        directives are ignored, and a malformed age is refused.
+        """
         self.assertEqual(
             cache_control("max-age=30, stale-if-error=60"), {"max_age": 30 * SECOND, "stale_if_error": 60 * SECOND}
         )

@@ -49,7 +49,10 @@ class UITests(SynchronousTestCase):
         return answer.status, answer.body, META in answer.head
 
     def test_services(self) -> None:
-        """Services in the order of their names. A filter selects their instances."""
+        """
+        The UI's list of services is sorted by name, and shows tags and whether a service has a proxy. A filter selects
+        the instances that are summarized, and an invalid filter or unknown datacenter gets 500.
+        """
         self.assertEqual([one["Name"] for one in self.get("services")], ["db", "side", "web"])
         web = self.get("services")[2]
         self.assertTrue(web["ConnectedWithProxy"])
@@ -61,7 +64,10 @@ class UITests(SynchronousTestCase):
         self.assertEqual(self.refused("services?dc=dc6"), (500, b"No path to datacenter", True))
 
     def test_nodes(self) -> None:
-        """Nodes with their services, all or one. A missing node is no error."""
+        """
+        The UI can list nodes with their services, filter them, and read one by name in any letter case. A missing node
+        gets 404, and an empty name 400.
+        """
         first, second = self.get("nodes")
         self.assertEqual((first["Node"], [one["ID"] for one in second["Services"]]), ("n1", ["db", "side"]))
         self.assertEqual((first["Checks"], first["Meta"]), ([], None))
@@ -96,7 +102,8 @@ class UITests(SynchronousTestCase):
 
     def test_topology(self) -> None:
         """
-        The upstreams and downstreams of a service. The parameter C{kind} is required, and must be a supported one.
+        A service's topology lists its upstreams and downstreams. The parameter C{kind} is required, and must be a
+        supported one.
         """
         found = self.get("service-topology/web?kind=")
         self.assertEqual([(one["Name"], one["Source"]) for one in found["Upstreams"]], [("db", "proxy-registration")])
@@ -119,7 +126,10 @@ class UITests(SynchronousTestCase):
         self.assertEqual(json.loads(self.successResultOf(waiting).body)["Upstreams"], [])
 
     def test_overview(self) -> None:
-        """Numbers that are counted every five minutes, for the first time after five minutes."""
+        """
+        The catalog overview is empty until its first interval has passed, and then keeps its counts although a node is
+        added.
+        """
         path = "/v1/internal/ui/catalog-overview"
         self.assertEqual(self.asking.get(path), {"Checks": None, "Nodes": None, "Services": None})
         self.asking.served.clock.advance(INTERVAL_SECONDS)
@@ -129,7 +139,10 @@ class UITests(SynchronousTestCase):
         self.assertEqual(self.asking.get(path), counted)
 
     def test_nothingOfTheKind(self) -> None:
-        """Without gateways, peers and a page of our own."""
+        """
+        The lists for an unknown gateway or peer are empty, and a missing gateway or peer name is refused. The metrics
+        proxy gets 404 while the UI is disabled.
+        """
         self.assertEqual(self.get("gateway-services-nodes/gw"), [])
         self.assertEqual(self.get("gateway-intentions/gw"), [])
         self.assertEqual(self.refused("gateway-intentions/"), (400, b"Missing gateway name", False))
@@ -142,7 +155,10 @@ class VirtualAddressTests(SynchronousTestCase):
     """C{/v1/internal/service-virtual-ip}."""
 
     def test_assign(self) -> None:
-        """The answer has the result as JSON. An unknown field is refused."""
+        """
+        Assigning a virtual IP to an unknown service returns C{Found} as false. An unknown field gets 400, and an
+        invalid address 500.
+        """
         asking = Asking()
         path = "/v1/internal/service-virtual-ip"
         answer = asking.ask("PUT", path, b'{"Service": "web", "ManualVIPs": ["1.1.1.1"]}')

@@ -68,7 +68,10 @@ class ViewsTests(SynchronousTestCase):
         self.assertEqual([one["Node"]["Node"] for one in json.loads(gzip.decompress(body))], ["n1", "n2"])
 
     def test_waysToShow(self) -> None:
-        """Pretty and plain, catalog and health are different renderings of the same moment."""
+        """
+        Plain, indented and catalog responses for one service each keep their own format, although renderings are
+        cached.
+        """
         plain, pretty = (self.asking.ask("GET", f"/v1/health/service/web{query}").body for query in ("", "?pretty"))
         assert isinstance(plain, bytes) and isinstance(pretty, bytes)
         self.assertNotEqual(plain, pretty)

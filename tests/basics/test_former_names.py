@@ -12,6 +12,8 @@ from txconsul.storage.snapshots import SnapshotStore
 
 class FormerNameTests(SynchronousTestCase):
     def test_readAndWritten(self) -> None:
+        """Reading or writing an attribute by its former name uses the new attribute, and emits a warning each time."""
+
         class Thing:
             old = FormerName("new")
 
@@ -21,6 +23,7 @@ class FormerNameTests(SynchronousTestCase):
         self.assertEqual([warning["message"] for warning in self.flushWarnings()], ["Thing.old is now called new"] * 2)
 
     def test_released(self) -> None:
+        """The renamed attributes of released classes are still available under their former names."""
         for owner, name in [
             (GossipPool, "heard"),
             (Metrics, "exposed"),

@@ -36,7 +36,7 @@ class BudgetTests(SynchronousTestCase):
         self.assertEqual((budget.size, first.evictions, second.evictions), (4000, 2, 1))
 
     def test_reserved(self) -> None:
-        """A flood in one cache leaves a small cache alone."""
+        """When one cache fills the shared budget, a small cache still keeps its three newest entries."""
         budget = Budget(100_000)
         small, flooded = SizedCache("a", budget), SizedCache("b", budget)
         fill(small, range(10))
@@ -65,7 +65,9 @@ class BudgetTests(SynchronousTestCase):
         self.assertEqual(keys(pinning), [])
 
     def test_lowered(self) -> None:
-        """A lower limit is reached in several turns."""
+        """
+        After the budget is lowered, only C{EVICTIONS_MAX} entries are evicted at once, and the rest in later calls.
+        """
         budget, due = Budget(1 << 30), []
         budget.trim_later = lambda: due.append(budget.trim)
         cache = SizedCache("a", budget)
@@ -77,7 +79,7 @@ class BudgetTests(SynchronousTestCase):
         self.assertEqual(budget.size, 0)
 
     def test_held(self) -> None:
-        """Shared memory counts while it is held."""
+        """Bytes that C{hold} reserves count against the budget until the returned object is deleted."""
         cache = SizedCache("a", Budget(4000))
         held = cache.hold(2000)
         fill(cache, range(4))
@@ -110,7 +112,7 @@ class PinTests(SynchronousTestCase):
         return cache
 
     def test_room(self) -> None:
-        """Other entries have the rest of the budget, and at least half of it."""
+        """Pinned entries are never evicted. Other entries get the rest of the budget, and at least half of it."""
         for count, others in ((0, 10), (4, 6), (5, 5), (6, 5), (50, 5)):
             cache = self.pinned(count)
             fill(cache, range(80, 100))

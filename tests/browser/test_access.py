@@ -52,7 +52,10 @@ class AccessTests(BrowserTestCase):
 
     @task("log in with a token")
     def test_login(self) -> None:
-        """The token is kept as Consul's UI keeps it, until the user logs out."""
+        """
+        A wrong secret is refused, and a valid token is kept in local storage, not in the URL. Logging out removes the
+        token and any unsaved text.
+        """
         self.register("shop")
         self.open("dc1/services")
         self.sees("Log in to see this")
@@ -145,7 +148,9 @@ class AccessTests(BrowserTestCase):
         self.sees("Your token is no longer valid")
 
     def test_tokenOfProgram(self) -> None:
-        """The page follows the use of a program's token. To log in with it and out again does not revoke it."""
+        """
+        A token's page shows when a program has used it. Logging in with that token and out again does not revoke it.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
         self.acl("auth-method", {"Name": "jobs", "Type": "jwt", "Config": {"JWTValidationPubKeys": [public]}})
@@ -172,7 +177,10 @@ class AccessTests(BrowserTestCase):
 
     @task("see, create, change, delete policies")
     def test_policy(self) -> None:
-        """Rules are explained in any notation. Saving keeps line ends, datacenters and the changes of others."""
+        """
+        A policy can be created, changed and deleted, and its rules are explained while they are typed. Saving reports a
+        concurrent change of the rules, and keeps line endings, datacenters and others' changes of other fields.
+        """
         self.open("dc1/acls/policies/create")
         self.log_in()
         self.sees("Nothing yet")
@@ -233,7 +241,11 @@ class AccessTests(BrowserTestCase):
     @task("see, create, change, delete roles")
     @task("see, create, change, clone, delete tokens")
     def test_roleAndToken(self) -> None:
-        """All that gives permissions is set, shown, explained together, and kept."""
+        """
+        Roles and tokens can be created with policies, identities and templates, changed without losing concurrent
+        changes, and deleted; a token can also be cloned. With a read-only token, the buttons for changes are disabled
+        and say why.
+        """
         self.acl("policy", {"Name": "reader", "Rules": 'acl = "read" service "web" { policy = "deny" }'})
         self.open("dc1/acls/roles/create")
         self.log_in()

@@ -78,7 +78,10 @@ class CatalogTests(BrowserTestCase):
 
     @task("follow changes without reloading")
     def test_live(self) -> None:
-        """A change is shown without a reload. What is old or lacks the sidecars is not called healthy."""
+        """
+        A service's page shows changes without a reload. If a refresh fails, the data is marked as possibly outdated,
+        and if the sidecars cannot be read, the page says that instances cannot be shown.
+        """
         self.open("dc1/services/web/instances")
         self.sees("No instances")
         self.register("web", "critical", "refused")
@@ -111,7 +114,10 @@ class CatalogTests(BrowserTestCase):
     @task("see an instance's checks with their output")
     @task("see an instance's metadata, tagged addresses, exposed paths")
     def test_failingSidecar(self) -> None:
-        """The list, the service and the instance agree. The instance has what its sidecar does for it."""
+        """
+        A failing sidecar is shown in the list of services, on the service's page and on the instance's page. The
+        instance's tabs show its upstreams, exposed paths, addresses, tags and metadata.
+        """
         wan = {"wan": {"Address": "192.0.2.1", "Port": 82}}
         proxy = {
             "DestinationServiceName": "web",
@@ -190,7 +196,7 @@ class CatalogTests(BrowserTestCase):
     @task("see round trip times")
     @task("see and end a node's lock sessions")
     def test_node(self) -> None:
-        """A node has its checks and services, and its sessions can be ended."""
+        """A node's page shows its checks, services and round-trip times, and its sessions can be ended there."""
         self.register("api", "warning", "slow")
         self.open("dc1/nodes")
         self.sees("slow", "1 with failing services", "txconsul 0.")

@@ -45,7 +45,10 @@ class ActionTests(BrowserTestCase):
         self.sees("is in maintenance", REASON)
 
     def test_maintenanceAndDeregistration(self) -> None:
-        """The page's own agent makes the change itself; a node without an agent is changed in the catalog."""
+        """
+        Maintenance and deregistration go through the agent for the node that serves the page, and through the catalog
+        for a node without an agent. A node is not deregistered if its agent turns out to be running.
+        """
         self.assertEqual(self.at_client("PUT", "/v1/agent/service/register", {"Name": "web"})[0], 200)
         self.register("web")
         self.open("dc1/services")
@@ -81,7 +84,10 @@ class ActionTests(BrowserTestCase):
         self.assertIsNone(self.api("GET", "/v1/catalog/node/n1"))
 
     def test_sidecar(self) -> None:
-        """Without an agent, maintenance includes the sidecar, unless that is shared. The sidecar's own stays."""
+        """
+        On a node without an agent, an instance's maintenance also covers its sidecar, unless another instance shares
+        that. Ending it leaves the sidecar's own maintenance in place.
+        """
 
         def register(**part: object) -> None:
             self.api("PUT", "/v1/catalog/register", {"Node": "n1", "Address": "10.0.0.1", **part})

@@ -60,7 +60,10 @@ class ClusterTests(BrowserTestCase):
 
     @task("see the catalog's health in numbers")
     def test_overview(self) -> None:
-        """Each token sees what it may and what it lacks. Maintenance is no failure, and users' text stays text."""
+        """
+        The overview shows only what the token may read, and names a missing permission. Maintenance is counted apart
+        from failures, and a service name with HTML is shown as text.
+        """
         self.register("web", "critical")
         self.register("<b>db", "warning")
         self.register("api")
@@ -94,7 +97,10 @@ class ClusterTests(BrowserTestCase):
         self.sees("1 failing service, 1 failing node", "check of <b>db", "3 of 5 healthy", "3 of 4 healthy", "moving")
 
     def test_jobs(self) -> None:
-        """A job that is repeated is not called healthy. Without a leader, the last known state stays, but not green."""
+        """
+        The overview does not show a job that is being retried as healthy. Without a leader, it shows the last known
+        state with no healthy marks.
+        """
         self.run_first(CHANGE_DIAGNOSIS)
         self.open("")
         self.browser.execute_script(WITH_JOBS)

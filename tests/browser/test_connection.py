@@ -149,7 +149,10 @@ class ConnectionTests(BrowserTestCase):
         self.sees("The token cannot be checked now")
 
     def test_causes(self) -> None:
-        """Neither a lack of connections nor a proxy's 404 hides the cause. A slow request is no outage."""
+        """
+        A banner names the right cause when the servers fail, when a proxy responds with 404, and when the agent's
+        version changes. A single slow request only gets a timeout error.
+        """
         self.assertEqual(self.browser.execute_async_script(SLOW_REQUEST), "No response within 0.5 s.")
         self.until(lambda page: page.execute_script(BLOCKING))
         self.browser.execute_script(NO_CONNECTION)
@@ -166,7 +169,10 @@ class ConnectionTests(BrowserTestCase):
         self.banner("version")
 
     def test_tooManyRequests(self) -> None:
-        """An agent that limits requests does not take away what is shown. It is asked more and more rarely."""
+        """
+        When the agent responds with 429, the page keeps its data with a warning, and retries after pauses that grow
+        from 2 to 30 seconds.
+        """
         expected = [2000, 4000, 8000, 16000, 30000]
         self.browser.execute_script(REFUSE_SERVICES, expected)
         self.register("search")  # ends the request that waits for a change

@@ -46,7 +46,10 @@ class BrowsingTests(SynchronousTestCase):
         return self.json("GET", f"{ROUTE}/folder?prefix={key}&limit=1")["Keys"][0]
 
     def test_anyAgent(self) -> None:
-        """Each agent has folders, searches and histories, without what the token may not read."""
+        """
+        Every agent serves folder listings, searches, histories and deletions of keys, without the keys that the token
+        may not read. Blocked prefixes get 403, and invalid parameters 400.
+        """
         for key in ("a/b", "a/c/d", "a/c/e", "a/secret", "a/gone", "b"):
             self.json("PUT", f"/v1/kv/{key}", b"one")
         self.json("PUT", "/v1/kv/a/b?flags=3", b"two")
@@ -76,7 +79,7 @@ class BrowsingTests(SynchronousTestCase):
 
     @slow
     def test_withoutLeader(self) -> None:
-        """The last server still responds to stale reads."""
+        """Without a leader, listings, searches and histories of keys work with C{?stale}, and get 500 without it."""
         self.json("PUT", "/v1/kv/a/b", b"one")
         self.cluster.advance(1)
         self.cluster["server1"].kill()
@@ -92,7 +95,10 @@ class BrowsingTests(SynchronousTestCase):
 
     @slow
     def test_namesOfRoutes(self) -> None:
-        """A key with the name of a route can be written, and can be blocked."""
+        """
+        Keys named like the routes, such as C{history} or C{search}, can be written. A write gets 403 if its key or its
+        C{ttl_of} is blocked.
+        """
         keys = sorted(name + rest for name in ("deletions", "folder", "history", "search") for rest in ("", "/a", "s"))
         for key in keys:
             self.assertTrue(self.json("PUT", f"{ROUTE}/{key}?ttl=1h", b"one"))
@@ -101,7 +107,10 @@ class BrowsingTests(SynchronousTestCase):
             self.assertEqual(self.ask("PUT", f"{ROUTE}/{query}").status, 403)
 
     def test_partsOfHistory(self) -> None:
-        """Whichever limit ends the parts, together they have each change once, and none of a longer name."""
+        """
+        Whichever limit splits a key's history into pages, the pages have each change exactly once, and none of a key
+        with a longer name. Deletions beyond C{ENTRY_CHANGES_MAX} are counted as omitted.
+        """
         for number in range(1, 8):
             self.json("PUT", f"/v1/kv/a/b?flags={number}", b"x" * 30_000)
             self.json("PUT", f"/v1/kv/a/bb?flags={number}")
@@ -125,7 +134,10 @@ class BrowsingTests(SynchronousTestCase):
 
     @slow
     def test_keepExpiry(self) -> None:
-        """A key and its copy get the newest time of expiry. The key keeps its lock."""
+        """
+        A write with C{ttl_of} gives a key the latest expiration time of the named key, and keeps its lock. Such a write
+        needs C{cas}, no C{ttl} and permission for both keys, and fails once the named key has expired.
+        """
         session = self.json("PUT", "/v1/session/create", {"Node": "server1", "NodeChecks": []})["ID"]
         self.json("PUT", f"{ROUTE}/a/b?ttl=10s&acquire={session}", b"one")
         index = self.row("a/b")["ModifyIndex"]
@@ -151,7 +163,7 @@ class BrowsingTests(SynchronousTestCase):
         self.assertEqual(self.json("GET", "/v1/kv/?keys"), [])
 
     def test_keepExpiryDuringRenewal(self) -> None:
-        """A renewal counts that the leader has proposed, but not applied yet."""
+        """A write with C{ttl_of} keeps the longer TTL of a renewal that the leader has proposed but not applied yet."""
         self.json("PUT", f"{ROUTE}/a/b?ttl=10s", b"one")
         before = self.row("a/b")
         leader = next(self.cluster[name] for name in ("server1", "server2", "server3") if self.cluster[name].leads)
@@ -170,7 +182,10 @@ class ListPolicyTests(SynchronousTestCase):
     """With C{enable_key_list_policy}."""
 
     def test_lists(self) -> None:
-        """Names of keys need the permission to list. The history of one key needs only that to read it."""
+        """
+        Listing, searching and reading deletions under a prefix need the permission C{list}. The history of one key
+        needs only C{read}.
+        """
         acl = {**ACL, "enable_key_list_policy": True}
         cluster = MemoryCluster(configuration={**CONFIGURATION, "acl": acl}).start()
         self.addCleanup(cluster.stop)

@@ -59,13 +59,16 @@ class PollTests(SynchronousTestCase):
         return found
 
     def test_disabled(self) -> None:
-        """Without the setting, the error names it."""
+        """A request for key events gets 500 while they are disabled, and the error names the setting."""
         answer = self.asking.ask("GET", EVENTS)
         self.assertEqual(answer.status, 500)
         self.assertIn(b"kv_events { enabled = true }", answer.body)
 
     def test_poll(self) -> None:
-        """Without an index the answer is the present one; with one, all events after it, by prefix."""
+        """
+        A poll without C{from} returns only the current index. With C{from}, it returns all later events, limited to
+        C{prefix} if given.
+        """
         self.served.keep_events()
         self.put("a")
         answer = self.asking.ask("GET", EVENTS)
@@ -91,7 +94,7 @@ class PollTests(SynchronousTestCase):
         self.assertEqual(self.served.clock.getDelayedCalls(), [])
 
     def test_quiet(self) -> None:
-        """After ten seconds, or C{wait}, the answer is the present index."""
+        """A poll without matching events returns the current index after ten seconds, or after C{wait}."""
         self.served.keep_events()
         self.put("a")
         quiet, impatient = self.poll("from=1&prefix=b"), self.poll("from=1&prefix=b&wait=2s")
@@ -102,7 +105,10 @@ class PollTests(SynchronousTestCase):
         self.assertEqual(quiet[0].body, b'{"Index":2}\n')
 
     def test_gone(self) -> None:
-        """What is not kept any more gives 410, at once."""
+        """
+        A poll gets 410 at once if events after its index are no longer kept, and the error names the oldest usable
+        index.
+        """
         feed = self.served.keep_events(HistoryLimits(entries=2))
         for number in range(5):
             self.put("a", b"%d" % number)
@@ -123,7 +129,10 @@ class PollTests(SynchronousTestCase):
         self.assertEqual(found[0].status, 410)
 
     def test_ahead(self) -> None:
-        """An index from the future is waited for, as this server may be behind."""
+        """
+        A poll with an index that the server has not reached waits for the events after it, and gets 410 if the server
+        does not reach it in time.
+        """
         self.served.keep_events()
         self.put("a")
         found = self.poll("from=3")
@@ -139,14 +148,14 @@ class PollTests(SynchronousTestCase):
         self.assertIn(b"this server is at index 4, not yet at 999", found[0].body)
 
     def test_badParameters(self) -> None:
-        """Errors name the parameter."""
+        """An invalid C{from} or C{wait} gets 400, with an error that names the parameter."""
         self.served.keep_events()
         for query, text in {"from=x": b"from: expected an index, got 'x'", "wait=x": b"Invalid wait time"}.items():
             answer = self.asking.ask("GET", f"{EVENTS}?{query}")
             self.assertEqual((answer.status, answer.body), (400, text))
 
     def test_stop(self) -> None:
-        """When the server stops, nothing waits any more."""
+        """When the server stops, a waiting poll returns the current index, and a new poll gets 500."""
         self.served.keep_events()
         self.put("a")
         found = self.poll("from=1")
@@ -205,7 +214,9 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual(self.events(transport), [(first + 1, [])])
 
     def test_rights(self) -> None:
-        """Events of other keys are hidden. A change of the rights applies to the next event."""
+        """
+        A stream omits the events of keys that its token may not read. A changed policy applies from the next event on.
+        """
         transport = self.follow()
         self.events(transport)
         self.put(b"b")
@@ -219,7 +230,10 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual(self.events(transport), [(index, ["put b"])])
 
     def test_hiddenAtTheEnd(self) -> None:
-        """A poll whose events are all hidden still ends in time, also if these come with its last moment."""
+        """
+        Polls whose only new event is hidden by ACLs return the new index when their wait time ends, including those
+        that were not woken for the event.
+        """
         index = self.put(b"a")
         api = APIDispatcher(self.served.door, settings(), ROUTES)
         found: list[Any] = []
@@ -248,7 +262,10 @@ class StreamTests(SynchronousTestCase):
         self.assertIn(b"403 Forbidden", self.follow().value())
 
     def test_resumes(self) -> None:
-        """A browser connects again with the last index in a header, which counts more than the address."""
+        """
+        A stream resumes after the index in C{Last-Event-ID}, which takes priority over C{?from}. An invalid header gets
+        400.
+        """
         for key in (b"a1", b"a2", b"a3"):
             index = self.put(key)
         transport = self.follow("?from=1", b"Last-Event-ID: %d" % (index - 1))
@@ -256,11 +273,14 @@ class StreamTests(SynchronousTestCase):
         self.assertIn(b"400 Bad Request", self.follow("", b"Last-Event-ID: x").value())
 
     def test_gone(self) -> None:
-        """The status says so before a stream begins."""
+        """A stream from an index whose events are no longer kept gets 410."""
         self.assertIn(b"410 Gone", self.follow("?from=1").value())
 
     def test_proxies(self) -> None:
-        """nginx is told not to buffer, and the stream is not silent for as long as its timeout, whatever C{wait} is."""
+        """
+        A stream has the header that turns off nginx's buffering, and sends the current index within 59 seconds even
+        with C{wait=5m}.
+        """
         index = self.put(b"a")
         transport = self.follow("?wait=5m")
         self.assertIn(b"X-Accel-Buffering: no\r\n", transport.taken())
@@ -268,7 +288,10 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual(self.events(transport), [(index, [])])
 
     def test_outage(self) -> None:
-        """An error that may pass gives a stream that ends at once, so that browsers try again. Others do not."""
+        """
+        After a temporary error, such as a missing leader, a stream gets 200 with only a comment, so that browsers
+        reconnect. Other errors keep their own status.
+        """
         statuses = {
             NoKnownServers(): 200,
             NoLeader(): 200,
@@ -289,7 +312,10 @@ class StreamTests(SynchronousTestCase):
                     self.assertRegex(body, rb"^: [^\n]+\n\n$")
 
     def test_slowReader(self) -> None:
-        """Nothing is kept for a client that does not read. It gets the events later, or is disconnected."""
+        """
+        A stream sends no further events while its client does not read, and sends them when it reads again. A client
+        that does not read for C{UNREAD_SECONDS_MAX} is disconnected.
+        """
         transport = self.follow()
         self.events(transport)
         transport.protocol.pauseProducing()

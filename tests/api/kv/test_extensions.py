@@ -33,7 +33,10 @@ class PageTests(SynchronousTestCase):
         return [row["Key"] for row in self.asking.get(f"{ROUTE}?{query}")["Keys"]]
 
     def test_page(self) -> None:
-        """Keys with their metadata, the number of all, and where the next page begins."""
+        """
+        A page of keys has their metadata, the total count, and a link to the next page. The parameters C{after},
+        C{values} and C{reverse} select what it shows.
+        """
         answer = self.asking.ask("GET", f"{ROUTE}?prefix=a/&limit=2&token=secret")
         self.assertIn(b"X-Consul-Index: 3\r\n", answer.head)
         self.assertIn(b'Link: </v1/txconsul/kv?prefix=a%2F&limit=2&after=a%2F2>; rel="next"\r\n', answer.head)
@@ -49,7 +52,7 @@ class PageTests(SynchronousTestCase):
         self.assertEqual(self.asking.get(f"{ROUTE}?prefix=none"), {"After": "", "Count": 0, "Keys": []})
 
     def test_false(self) -> None:
-        """A boolean parameter may have a value."""
+        """A boolean parameter with a false value acts as if it were absent. A value that is no boolean gets 400."""
         plain = self.asking.ask("GET", ROUTE).body
         for query in ("reverse=false", "values=false", "values=0&pretty=false", "stale&consistent=False"):
             self.assertEqual(self.asking.ask("GET", f"{ROUTE}?{query}").body, plain, query)
@@ -58,7 +61,7 @@ class PageTests(SynchronousTestCase):
         self.assertEqual((response.status, response.body), (400, b"reverse: expected true or false, got 'no'"))
 
     def test_anyBytes(self) -> None:
-        """The address in the Link header leads on, even if a key is not UTF-8."""
+        """Following the C{Link} header visits each key once, even if the keys are not valid UTF-8."""
         for key in ("c/%FE", "c/%FF", "c/%FF%26"):
             self.asking.ask("PUT", f"/v1/kv/{key}")
         target, found = f"{ROUTE}?prefix=c/&limit=1", 0
@@ -69,13 +72,16 @@ class PageTests(SynchronousTestCase):
         self.assertEqual(found, 3)
 
     def test_limit(self) -> None:
-        """A limit that is no number, or too high, is refused with the highest one."""
+        """A C{limit} that is negative, above 1000 or no number gets 400, and the error names the valid range."""
         for text in ("1001", "-1", "x", "9" * 30):
             answer = self.asking.ask("GET", f"{ROUTE}?limit={text}")
             self.assertEqual((answer.status, b"from 0 to 1000" in answer.body), (400, True))
 
     def test_replication(self) -> None:
-        """A server that copies no keys says so. A key can have the name of the route."""
+        """
+        C{GET /v1/txconsul/kv/replication} returns an empty list if no keys are replicated. A PUT to that path writes a
+        key named C{replication}.
+        """
         self.assertEqual(self.asking.get(f"{ROUTE}/replication"), [])
         self.assertEqual(self.asking.ask("PUT", f"{ROUTE}/replication?ttl=90s", b"x").body, b"true")
         self.assertEqual(self.names("prefix=r"), ["replication"])

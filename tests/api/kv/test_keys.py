@@ -37,7 +37,10 @@ class RefusalTests(SynchronousTestCase):
     """Quoted texts in errors."""
 
     def test_conflicts(self) -> None:
-        """Parameters that contradict each other are shown as a query, in the order of their names."""
+        """
+        A write with both C{acquire} and C{release} gets 400, and the error quotes the query, escaped and sorted by
+        name.
+        """
         answer = Asking().ask("PUT", "/v1/kv/a?release=x%20y&flags=1&acquire=%C3%A9%26&acquire=%ff")
         self.assertEqual(
             (answer.status, answer.body),

@@ -26,7 +26,10 @@ class LockDelayTests(SynchronousTestCase):
         return delay
 
     def test_small(self) -> None:
-        """Values below a microsecond count as seconds, both numbers and durations."""
+        """
+        A lock delay below 1,000 nanoseconds is read as that many seconds, as in Consul, whether it is given as a number
+        or as a duration.
+        """
         for given, wanted in {
             "500ns": 500_000_000_000,
             "1us": 1000,
@@ -41,19 +44,22 @@ class LockDelayTests(SynchronousTestCase):
             self.assertEqual(self.delay(given), wanted, given)
 
     def test_between(self) -> None:
-        """From 1000 on a number counts nanoseconds; less than a million of them is a mistake."""
+        """A lock delay of 15000 without a unit gets 400, with the hint to write "15000s"."""
         answer = self.asking.ask("PUT", "/v1/session/create", json.dumps({"LockDelay": 15_000}).encode())
         self.assertEqual(answer.status, 400)
         self.assertIn(b'write "15000s"', answer.body)  # type: ignore[arg-type]
 
     def test_large(self) -> None:
-        """Values over 64 bits are cut."""
+        """
+        A lock delay that does not fit in 64 bits becomes 0. A negative one that overflows when it is read as seconds
+        wraps around.
+        """
         for given in (1e300, -1e300, 2**63):
             self.assertEqual(self.delay(given), 0, given)
         self.assertEqual(self.delay("-10s"), 8_446_744_073_709_551_616)
 
     def test_otherTypes(self) -> None:
-        """Other types mean no delay, and null means the default."""
+        """A lock delay that is a boolean, a list or an object becomes 0, and null gives the default of 15 seconds."""
         others: tuple[Any, ...] = (True, [1], {})
         for given in others:
             self.assertEqual(self.delay(given), 0, given)

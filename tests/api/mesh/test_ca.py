@@ -51,7 +51,10 @@ class AuthorityTests(SynchronousTestCase):
         self.assertEqual([self.client.ask("PUT", path, change).status for change in changes], [200, 500])
 
     def test_leaf(self) -> None:
-        """A service's certificate and its key, of any agent, which keeps them."""
+        """
+        An agent returns a service's certificate, signed by the root, with its private key. A second request gets the
+        same certificate, while another agent has its own.
+        """
         path = "/v1/agent/connect/ca/leaf/web"
         answer = self.client.ask("GET", path)
         found = answer.json()
@@ -64,7 +67,7 @@ class AuthorityTests(SynchronousTestCase):
         self.assertNotEqual(self.server.ask("GET", path).json()["SerialNumber"], found["SerialNumber"])
 
     def test_refused(self) -> None:
-        """Errors have their reason, through any agent."""
+        """An invalid CA configuration is refused with the same status and reason at a client agent and at a server."""
         for config, status, words in (
             ({"Provider": "consul", "Config": {"LeafCertTTL": "1m"}}, 500, "leaf cert TTL must be greater"),
             ({"Provider": "consul", "State": {"a": "b"}}, 400, "Provider State is read-only. It must be omitted"),
@@ -79,7 +82,10 @@ class WithoutTests(SynchronousTestCase):
     """Clusters without a CA."""
 
     def test_switchedOff(self) -> None:
-        """With C{connect.enabled = false}, all these paths refuse at once."""
+        """
+        With C{connect.enabled = false}, reading the CA's roots or configuration gets 500 with "Connect must be
+        enabled".
+        """
         cluster = MemoryCluster(1, configuration={"connect": {"enabled": False}}).start()
         for path in ("/v1/connect/ca/roots", "/v1/connect/ca/configuration", "/v1/agent/connect/ca/roots"):
             answer = cluster["server1"].ask("GET", path)

@@ -66,7 +66,10 @@ class ConfigTests(SynchronousTestCase):
             self.assertEqual((found.status, found.body[: len(text)]), (status, text))
 
     def test_refused(self) -> None:
-        """Mistakes are the client's, or the cluster's."""
+        """
+        A config entry that cannot be decoded gets 400, one that only the controller may write gets 403, and one that
+        fails validation gets 500. Each response has the reason.
+        """
         for body, status, text in (
             (b"", 400, "Request decoding failed: EOF"),
             (b"[]", 400, "Request decoding failed: '' expected a map, got 'slice'"),
@@ -88,7 +91,7 @@ class ConfigTests(SynchronousTestCase):
             self.assertEqual(self.ask("PUT", "/v1/config", body), (status, text))
 
     def test_nullTime(self) -> None:
-        """A block with only null is no time."""
+        """A C{LastTransitionTime} of C{[null]} is decoded as C{None}."""
         body = b'{"Kind": "tcp-route", "Status": {"Conditions": [{"LastTransitionTime": [null]}]}}'
         self.assertIsNone(finish(decode_entry(body)).status.conditions[0].last_transition_time)
 
@@ -101,7 +104,7 @@ class ConfigTests(SynchronousTestCase):
         self.assertEqual(self.ask("DELETE", "/v1/config/mesh"), (404, "Must provide both a kind and name to delete"))
 
     def test_filter(self) -> None:
-        """Services' defaults can be chosen from, other kinds not."""
+        """A list of C{service-defaults} entries can be filtered. A filter for C{mesh} entries gets 500."""
         self.put(WEB)
         self.put(WEB | {"Name": "api", "Protocol": "tcp"})
         found = self.asking.get("/v1/config/service-defaults?filter=Protocol==tcp")

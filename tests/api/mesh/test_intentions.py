@@ -28,7 +28,10 @@ class IntentionTests(SynchronousTestCase):
         return answer.status, answer.body.decode()
 
     def test_exact(self) -> None:
-        """The query parameters name the services, the body contains the rest."""
+        """
+        An intention that is written by source and destination can be read, listed and matched, and denies the
+        connection. After its deletion, which can be repeated, the connection is allowed.
+        """
         where = f"{PATH}/exact?source=web&destination=default/db"
         self.assertEqual(self.ask("GET", where), (404, "Intention not found"))
         self.assertEqual(self.ask("PUT", where, {"Action": "deny", "SourceName": "other"}), (200, "true"))
@@ -43,7 +46,10 @@ class IntentionTests(SynchronousTestCase):
         self.assertEqual(self.ask("GET", f"{PATH}/check?source=web&destination=db"), (200, '{"Allowed":true}'))
 
     def test_older(self) -> None:
-        """The older way has an id for each."""
+        """
+        An intention that is created by POST gets an ID, by which it can be updated, read and deleted. A malformed ID
+        gets 400.
+        """
         wanted = {"SourceName": "web", "DestinationName": "db", "Action": "allow"}
         status, text = self.ask("POST", PATH, wanted)
         self.assertEqual(status, 200)
@@ -57,7 +63,10 @@ class IntentionTests(SynchronousTestCase):
         self.assertEqual(self.ask("GET", f"{PATH}/x")[0], 400)
 
     def test_refused(self) -> None:
-        """Names that cannot be read, and what only Consul's Enterprise edition has."""
+        """
+        Requests about intentions are refused with a reason if they have missing or malformed names, unknown fields, or
+        namespaces and partitions of Consul Enterprise.
+        """
         both = "source=a&destination=b"
         for method, path, body, status, text in (
             ("GET", f"{PATH}/exact?source=a", None, 500, "required query parameter 'destination' not set"),

@@ -55,7 +55,10 @@ class AutopilotTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(answer).status, 500)
 
     def test_change(self) -> None:
-        """Missing fields get their default. The create index does not change."""
+        """
+        An update of autopilot's configuration stores the given fields, and omitted ones get their defaults.
+        C{ModifyIndex} grows, and C{CreateIndex} stays.
+        """
         before = self.asking.get(PATH)
         self.assertEqual(self.put({"MinQuorum": 3, "LastContactThreshold": "1m", "CreateIndex": 9}), (200, b"true"))
         after = self.asking.get(PATH)

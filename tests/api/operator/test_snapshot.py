@@ -13,7 +13,7 @@ class RestoreTests(SynchronousTestCase):
     """C{PUT /v1/snapshot}."""
 
     def test_stale(self) -> None:
-        """A restore cannot be stale, and the archive is not even looked at."""
+        """A restore with C{?stale} gets 500 and restores nothing. Without C{?stale}, the same request restores."""
         asking = Asking()
         touched: list[Any] = []
 
